@@ -14,6 +14,7 @@ from raft.errors import ReadRefused
 from raft.groups.group import Group
 from raft.groups.identity import host_of
 from raft.groups.outputs import OwnContext
+from raft.membership.configuration import Configuration
 from raft.outputs import Cause, LeaderChanged, RoleChanged
 from raft.statemachine.health import Health, Problem
 from raft.statemachine.machine import ReplicatedStateMachine
@@ -99,10 +100,10 @@ class ReplicaHealth(OwnContext):
         """Take a sample. Return whether the next one is needed even if the replica stays idle."""
         raft, server = self.replica.raft, self._server
         self.configuration, self._sampled_at = raft.configuration, now
-        voters = self.configuration.voters
+        is_pair = _has_shrunk_to_two(self.configuration)
         is_leaderless = raft.leader is None and raft.id in self.configuration.all_voters
         self._leaderless_since = min(self._leaderless_since, now) if is_leaderless else inf
-        self._pair_since = min(self._pair_since, now) if len(voters) == 2 else inf
+        self._pair_since = min(self._pair_since, now) if is_pair else inf
         if now - self._elected_at > _CALM * raft.config.election_timeout:
             self._elections = 0
         if server is not None:
@@ -110,7 +111,7 @@ class ReplicaHealth(OwnContext):
         return (
             self._elections > 0
             or is_leaderless
-            or (len(voters) == 2 and not self._has_lasted(self._pair_since))
+            or (is_pair and not self._has_lasted(self._pair_since))
             or (server is not None and bool(server.followers.found))
         )
 
@@ -147,7 +148,7 @@ class ReplicaHealth(OwnContext):
         if self._elections >= _ELECTIONS_MAX:
             advice = "check the hosts' load, disks and links, or raise `election_timeout`"
             yield Problem("elections", f"elections repeat: {advice}")
-        if self._has_lasted(self._pair_since) and len(raft.configuration.voters) == 2:
+        if self._has_lasted(self._pair_since) and _has_shrunk_to_two(raft.configuration):
             yield TWO_VOTERS
 
     def why_not_ready(self, now: float) -> str:
@@ -159,3 +160,8 @@ class ReplicaHealth(OwnContext):
         if not is_awaited:
             return self._server.machine.problem
         return self._server.why_not_ready(now, has_caught_up=self.has_caught_up)
+
+
+def _has_shrunk_to_two(configuration: Configuration) -> bool:
+    """A group that was created on two hosts is as its owner wants it."""
+    return len(configuration.voters) == 2 and bool(configuration.removed)

@@ -114,8 +114,9 @@ def test_a_group_that_stays_at_two_voters_is_reported_while_it_is_idle():
     assert problems(hosts, "a") == ""
 
 
-def test_a_group_with_one_voter_has_no_problem():
-    hosts = Hosts("a")
+@pytest.mark.parametrize("names", ["a", "ab"])
+def test_a_group_that_was_created_small_has_no_problem(names):
+    hosts = Hosts(names)
     hosts.run(30.0)
 
     assert problems(hosts) == ""
@@ -125,7 +126,8 @@ def test_a_group_with_one_voter_has_no_problem():
 def test_many_groups_with_one_kind_of_problem_are_summarised():
     hosts = Hosts("")
     for number in range(7):
-        hosts.wait(hosts.request("a", "create", f"g{number}", ["a", "b"]))
+        hosts.wait(hosts.request("a", "create", f"g{number}", ["a", "b", "c"]))
+        hosts.wait(hosts.request("a", "remove_replica", f"g{number}", "c"))
     hosts.run(13.0)
     monitor, text = hosts.monitors["a"], "there are only two voters"
     [summary], keys = monitor.problems(), list(monitor.problems_by_cause())
