@@ -196,9 +196,9 @@ class StateGossip:
 
     def prune(self) -> None:
         self._round_timer = None
-        for owner in tuple(self.copies.owners):
-            if self._table.get(owner) is None:
-                self.forgotten(owner)
+        for name in (*self.copies.owners, *self._ungreeted, *self._requested, *self._refused):
+            if self._table.get(name) is None:
+                self.forgotten(name)
 
     def joined(self, name: str) -> None:
         if self.copies.owners:

@@ -271,6 +271,19 @@ def test_the_stamps_of_forgotten_members_are_bounded():
     assert list(pool.states["n1"]._gossip.copies._forgotten) == ["b", "c"]
 
 
+def test_a_member_that_leaves_forgets_whom_it_had_yet_to_greet():
+    pool = started()
+    pool.cluster.call("n3", "leave")
+    pool.run(2.0)
+    pool.write("n1", "k", b"1")
+    state = pool.states["n1"]._gossip
+    assert "n3" in state._ungreeted
+
+    pool.cluster.machine("n1")._finish(told=True)  # The leave ends before the next round.
+
+    assert "n3" not in state._ungreeted
+
+
 def test_a_member_keeps_its_state_when_it_leaves_and_rejoins():
     pool = started()
     pool.write("n1", "k", b"1")
