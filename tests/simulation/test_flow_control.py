@@ -89,7 +89,14 @@ def test_nodes_catch_up_over_a_slow_link_after_random_faults(seed):
         cluster.throttle("n1", rate)
         _, link = cluster._world.network.links["n1"]
         calm = []
-        cluster._world.later(40.0, lambda: calm.extend((link.bytes, applied("n1"))))
+
+        def sample():
+            try:
+                calm.extend((link.bytes, applied("n1")))
+            except shoal.NotRunning:  # The last fault has only just ended.
+                cluster._world.later(0.5, sample)
+
+        cluster._world.later(40.0, sample)
         await cluster.run(write, virtual_minutes=70 / 60)
 
         received, useful = link.bytes - calm[0], size * (applied("n1") - calm[1])

@@ -91,8 +91,9 @@ class BaseRunner(ABC):
         error.__cause__ = self.failure
         return error
 
+    @abstractmethod
     def _on_storage_error(self, error: BaseException) -> None:
-        self.fail(error)
+        """Hand over the leadership if possible, and call `fail`."""
 
     def fail(self, error: BaseException) -> None:
         """Stop because of an exception, and report it."""

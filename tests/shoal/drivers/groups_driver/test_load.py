@@ -139,6 +139,20 @@ async def test_a_deferred_command_that_raises_fails_its_replica_and_the_reads(cl
         assert await hosts.values(names="ac") == [11, 11]
 
 
+@virtual
+async def test_a_replica_that_fails_without_a_read_discards_its_deferred_commands(cluster):
+    async with Hosts() as hosts:
+        await fall_behind(hosts)
+        runner = hosts["b"]._runner
+        (machine,) = runner.deferring
+        hosts.applications["b", "g"].is_broken = True
+        await asyncio.sleep(1)
+
+        assert list(hosts["b"].status().failed) == ["g"]
+        assert not runner.defer("g", machine)
+        assert not runner.deferring
+
+
 async def queue_behind_slow_commands(hosts):
     """Return the calls at b, of which most wait, because no frame leaves it."""
     hosts.applications["b", "g"].delay = 0.1
