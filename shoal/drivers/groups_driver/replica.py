@@ -66,7 +66,7 @@ class ReplicaMachine(InlineStateMachine[Any]):
         """The estimated seconds that the committed entries will take to apply."""
         return (self.raft.applied_index - self.applied_index) * self.share.commands.seconds
 
-    def apply_delay(self, now: float) -> float:
+    def backlog_age(self, now: float) -> float:
         """Return the seconds for which the oldest committed entry has waited."""
         return self._admission.apply_delay(now)
 
