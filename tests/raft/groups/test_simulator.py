@@ -265,3 +265,11 @@ def test_an_empty_host_does_not_create_its_former_group_alone():
     chaos.play(0)
 
     assert (chaos._emptied, chaos._bootstraps["g0"].callers) == ("a", [])
+
+
+def test_a_problem_that_outlasts_the_faults_is_found(monkeypatch):
+    chaos = GroupChaos(1, groups=1)
+    monkeypatch.setattr(chaos, "_problems", lambda: ["g0 on h1: stuck"])
+
+    with pytest.raises(InvariantBroken, match=r"settled groups have problems.*stuck"):
+        chaos._check_monitors()

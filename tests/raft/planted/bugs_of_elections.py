@@ -20,7 +20,13 @@ BUGS = (
     Bug(
         "early-vote",
         "A voter does not reset its election timeout, and campaigns against its own candidate.",
-        (Edit(_ELECTIONS + "on_request", "self.rearm()", "pass"),),
+        (
+            Edit(
+                _ELECTIONS + "on_request",
+                "self.rearm()\n    elif self.is_waiting:",
+                "pass\n    elif self.is_waiting:",
+            ),
+        ),
         ("test_paper::test_5_2_granting_a_vote_resets_the_election_timeout",),
     ),
     Bug(
