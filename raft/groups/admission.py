@@ -11,7 +11,7 @@ the host until its window has room. Each rule has a test with its name.
 3. Fairness. The waiting groups get equal time, and one that has had little goes first. If one
    group fills the window, the others may add half as much.
 4. Stalls. Groups that lack a leader or a timely result have a second window of the same size.
-5. Patience. A request may wait for the request timeout, so that a burst completes. Once one has
+5. Waiting. A request may wait for the request timeout, so that a burst completes. Once one has
    waited in vain, the host is overloaded, and refuses requests after a short wait.
 6. Room. `pending_max` bounds the busiest group, and the others may add half as many.
 

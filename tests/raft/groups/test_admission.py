@@ -166,7 +166,7 @@ def test_stalls_are_no_overload():
     assert host.count == 4
 
 
-def test_patience_ends_when_a_request_has_waited_in_vain():
+def test_waiting_ends_when_a_request_has_waited_in_vain():
     host, share = Host(), group(0.2)
     host.offer(share, 2)
     host.offer(share, 2, 4.0)
@@ -179,7 +179,7 @@ def test_patience_ends_when_a_request_has_waited_in_vain():
 
 
 @pytest.mark.parametrize(("left_at", "refused"), [(0.4, []), (0.6, [2])])
-def test_patience_follows_the_callers(left_at, refused):
+def test_waiting_follows_the_callers(left_at, refused):
     host = Host()
     host.offer(group(0.2), 3)
     host.cancel(1, left_at)
