@@ -31,14 +31,13 @@ from typing import Final, Generic
 from attrs import evolve
 
 from raft.groups.batches import Batches
-from raft.groups.group import HAS_FAILED, Group, M, Stopped
+from raft.groups.group import HAS_FAILED, LOST, Group, M, Stopped
 from raft.groups.identity import DROPPED, View, host_of, rank
 from raft.groups.mover import INITIAL, JOINING, marked, member_on
 from raft.groups.notices import NAMES_MAX, Disks, Members, Missing, Probe
 from raft.groups.outputs import ReplicaMissing
 from raft.groups.replicas import DiskLost, Replicas
 
-_LOST: Final = "its host has lost its disk"
 #: Takes the place of an ID in a `Disks` notice, and asks the receiver to probe that server.
 _DOUBTED: Final = "?"
 #: The election timeouts between two such requests of one replica.
@@ -64,6 +63,8 @@ class DiskChecks(Generic[M]):
                 group.share_disks(group.raft.configuration.members, {source: disk})
                 self._compare_all(host_of(source), disk)
         if group.missing or group.awaited or group.invited:
+            if group.missing.get(source) == LOST:  # Its host has regained the old disk.
+                self._spread_doubt(group, source)
             group.on_heard(source, now)
         return True
 
@@ -76,7 +77,7 @@ class DiskChecks(Generic[M]):
                 notice = Members(group.name, source, group.id, group.cluster_id, group.view)
                 self._batches.notify(notice)
             group.share_disks([source], {source: group.record.disks[source]})
-            self._report(group, source, _LOST, disk, now)
+            self._report(group, source, LOST, disk, now)
         return False
 
     def admits_drop(
@@ -108,7 +109,7 @@ class DiskChecks(Generic[M]):
             configuration, INITIAL, JOINING
         )
         if known not in (None, disk) or (known is None and is_established and not notice.reason):
-            self._report(group, server, _LOST, disk, now)
+            self._report(group, server, LOST, disk, now)
         elif notice.reason:
             self._report(group, server, notice.reason, disk, now)
             if notice.reason == HAS_FAILED:
@@ -118,6 +119,8 @@ class DiskChecks(Generic[M]):
     def on_disks(self, group: Group[M], notice: Disks, now: float) -> None:
         """Merge a peer's records with this replica's (invariants 2, 4 and 5)."""
         disks, own = dict(zip(notice.servers, notice.disks, strict=False)), self._batches.disk
+        if notice.source in group.record.disks and group.missing.get(notice.source) == LOST:
+            del group.missing[notice.source]  # `is_known` has found the recorded ID in this frame.
         if disks.pop(group.id, own) != own and self._replicas.is_managed:
             error = DiskLost(
                 f"the peers recorded another disk ID for {group.id}: call `repair` for this host on"
@@ -129,6 +132,11 @@ class DiskChecks(Generic[M]):
             if disk == _DOUBTED or group.record.disks.get(server, disk) != disk:
                 self._probe(group, server)
         self._learn(group, {server: disk for server, disk in disks.items() if disk != _DOUBTED})
+
+    def on_probe(self, group: Group[M], source: str) -> None:
+        """Respond to a peer that may doubt this replica's disk."""
+        if disk := group.record.disks.get(source):
+            group.share_disks([source], {source: disk})
 
     def on_newer_view(self, group: Group[M], view: View, now: float) -> None:
         """Probe the members of a later configuration, unless it proves that this disk is new.
@@ -168,10 +176,9 @@ class DiskChecks(Generic[M]):
 
     def _report(self, group: Group[M], server: str, reason: str, disk: str, now: float) -> None:
         """Emit `ReplicaMissing` when a member's reason changes, and spread the doubt of a loss."""
-        members = group.raft.configuration.members
-        if server not in members:
+        if server not in group.raft.configuration.members:
             return
-        if reason == _LOST:
+        if reason == LOST:
             self._replicas.touch(group).unreachable(server, now)
             group.on_lost(server, now)
         if group.missing.get(server) != reason:
@@ -179,11 +186,15 @@ class DiskChecks(Generic[M]):
             self._batches.outputs.append(ReplicaMissing(group.name, server, reason))
             group.doubted_at = -inf
         interval = _DOUBT_INTERVAL * group.raft.config.election_timeout
-        if reason == _LOST and disk and now >= group.doubted_at + interval:
-            # Followers do not contact each other, and forget the loss when they restart.
-            group.doubted_at = now
-            group.share_disks([each for each in members if each != server], {server: _DOUBTED})
+        if reason == LOST and disk and now >= group.doubted_at + interval:
+            group.doubted_at = now  # Followers forget the loss when they restart.
+            self._spread_doubt(group, server)
             self._compare_all(host_of(server), disk)
+
+    def _spread_doubt(self, group: Group[M], server: str) -> None:
+        """Ask the other members to probe `server`, because followers do not contact each other."""
+        others = [each for each in group.raft.configuration.members if each != server]
+        group.share_disks(others, {server: _DOUBTED})
 
     def _compare_all(self, host: str, disk: str) -> None:
         """Ask for the replicas that a host had on another disk: their groups may be idle."""

@@ -36,6 +36,8 @@ _UNANSWERED_MAX: Final = 10
 _NO_TIMEOUT: Final = 1e9
 #: The reason in a `Missing` notice for a replica that may return when its host restarts.
 HAS_FAILED: Final = "it has failed"
+#: The reason for a replica that is missing until it is replaced, or its host regains the old disk.
+LOST: Final = "its host has lost its disk"
 
 
 class Machine(Protocol):
@@ -442,8 +444,9 @@ class Group(Generic[M]):
         if server in self.invited:
             self.invited[server] = _UNANSWERED_MAX
         self.missing.pop(server, None)
-        if server == self.raft.leader:  # A follower would not hear a failed replica return.
-            self.missing = {each: why for each, why in self.missing.items() if why != HAS_FAILED}
+        # A follower would not hear a replica return. It keeps the reasons that a request needs.
+        if server == self.raft.leader and not self.requests:
+            self.missing = {each: why for each, why in self.missing.items() if why == LOST}
         if server in self.awaited:
             self.awaited[server] = min(
                 self.awaited[server], now - self.raft.config.election_timeout

@@ -213,7 +213,7 @@ class Groups(NoShallowCopy, Generic[M]):
     def missing(self, group: str) -> dict[str, str]:
         """Return the hosts whose replicas of a group are known to be missing, with the reasons.
 
-        While the group has a leader, only its host keeps track of failed replicas.
+        While the group has a leader, the followers' hosts keep track only of lost disks.
         """
         return {host_of(server): why for server, why in self._groups[group].missing.items()}
 

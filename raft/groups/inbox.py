@@ -79,6 +79,7 @@ class Inbox(Generic[M]):
             self.disks.on_disks(group, notice, now)
         elif type(notice) is Probe:
             self.on_stranger(group, notice)
+            self.disks.on_probe(group, notice.source)
             if group.raft.role is Role.LEADER:
                 group.raft.wake(now)
 

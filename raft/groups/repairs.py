@@ -11,8 +11,8 @@ Each step follows from the current configuration, so several hosts may run it at
 The leader accepts a `MoveRequest` only for the configuration that its sender has seen. A removal
 therefore applies to one server ID, and never to the replica that has replaced it.
 
-`Group.missing` is no proof of a loss. The host may have returned with its old disk, which a
-follower would not hear.
+`Group.missing` is no proof of a loss. The host may have returned with its old disk since it was
+last probed.
 """
 
 from __future__ import annotations

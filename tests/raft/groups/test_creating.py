@@ -120,6 +120,21 @@ def test_first_hosts_with_different_states_form_no_group():
     assert hosts.raft("a").stats.rejected["another cluster"]
 
 
+def test_no_follower_misses_a_replica_whose_namesake_was_dropped():
+    hosts = Hosts("c")
+    hosts.do("a", "create", ABC, generation=2)
+    assert hosts.run_until(lambda: "c" in hosts.machines["a"].missing("g"), 5.0)
+    hosts.machines["a"]["g"].transfer("b#g2r1", hosts.now)
+    hosts.pump("a")
+    hosts.run(3.0)
+    assert "another group" in hosts.machines["b"].missing("g")["c"]
+
+    hosts.do("c", "drop", generation=1)
+
+    assert hosts.settles_on("abc")
+    assert [hosts.machines[host].hosts("g") for host in "abc"] == [ABC] * 3
+
+
 def test_an_empty_replica_keeps_its_cluster_id_through_a_restart():
     host = Lone()
     assert of(ReplicaCreated, host.notify(Invite("g", "a#g1r1", "b#g1r1", "right")))

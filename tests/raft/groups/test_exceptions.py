@@ -78,6 +78,21 @@ def test_an_idle_group_notices_a_failed_replica_and_its_return(host, streaming):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("delay", [0.0, 0.02, 0.04, 0.06, 0.08])
+def test_a_repair_at_a_follower_fails_for_a_failed_replica(delay):
+    hosts = Surviving()
+    hosts.lead("a")
+    break_method(hosts.replicas("g")["c"], "snapshot")
+    hosts.ask("c", "take_snapshot")
+    hosts.do("a", "submit", b"second")
+    hosts.run(delay)  # The leader's heartbeats arrive at another point of the repair.
+
+    outcome = hosts.ask("b", "repair", "c")
+
+    assert "is missing, because it has failed" in getattr(outcome, "reason", "")
+
+
+@pytest.mark.slow
 def test_a_follower_that_cannot_restore_a_snapshot_can_be_replaced():
     hosts = Surviving(log_bytes_max=1)
     hosts.lead("a")

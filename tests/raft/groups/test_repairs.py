@@ -73,8 +73,9 @@ def test_a_healthy_group_does_not_change(host):
     assert hosts.raft("b").configuration_index == index
 
 
-def test_a_host_that_returns_with_its_old_disk_keeps_its_replica():
-    hosts = Hosts()
+def remounted(first_hosts="abc"):
+    """The host "c" has started once without its disk, and has just restarted with it."""
+    hosts = Hosts(first_hosts)
     hosts.lead("a")
     disks = hosts._disks["c"]
     hosts.lose_disk("c")
@@ -84,9 +85,25 @@ def test_a_host_that_returns_with_its_old_disk_keeps_its_replica():
     hosts._disks["c"] = disks
     hosts.restart("c")
     assert "c" in hosts.machines["b"].missing("g")
+    return hosts
+
+
+@pytest.mark.parametrize("first_hosts", ["abc", "abcde"])
+def test_the_followers_learn_that_a_lost_disk_is_back(first_hosts):
+    hosts = remounted(first_hosts)
+
+    assert hosts.is_silent()
+
+    assert [host for host in first_hosts if hosts.machines[host].missing("g")] == []
+
+
+def test_a_host_that_returns_with_its_old_disk_keeps_its_replica():
+    hosts = remounted()
+    hosts.cut("c", "b")
 
     assert "does not report" in hosts.ask("b", "repair", "c").reason
 
+    hosts.heal()
     assert hosts.raft("c").id == "c#g1r1"
     assert hosts.settles_on("abc")
 
