@@ -12,7 +12,8 @@ the host until its window has room. Each rule has a test with its name.
    group fills the window, the others may add half as much.
 4. Stalls. Groups that lack a leader or a timely result have a second window of the same size.
 5. Waiting. A request may wait for the request timeout, so that a burst completes. Once one has
-   waited in vain, the host is overloaded, and refuses requests after a short wait.
+   timed out, or several callers have left the front of their queues, the host is overloaded, and
+   refuses requests after a short wait.
 6. Room. `pending_max` bounds the busiest group, and the others may add half as many.
 
 Source: Goyal et al., "Start-time Fair Queueing" (1996); Maurer, "Fail at Scale" (2015).
@@ -20,7 +21,7 @@ Source: Goyal et al., "Start-time Fair Queueing" (1996); Maurer, "Fail at Scale"
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
 from math import inf
@@ -43,6 +44,8 @@ _BLAME: Final = 4
 _GROWTH: Final = 0.5
 #: A group has few requests if the busiest has this many times more.
 _FEW: Final = 16
+#: So many callers must leave within a request timeout to show that the host is overloaded.
+_DEPARTURES: Final = 3
 
 # Durations, in election timeouts.
 _WINDOW_MIN: Final = 0.05
@@ -120,6 +123,7 @@ class HostAdmission:
         self._completed = 0.0  # the work since the last `poll`
         self._step, self._step_at = 0.0, -inf  # the longest recent step
         self._overloaded_until = -inf
+        self._left_at = deque([-inf] * _DEPARTURES, _DEPARTURES)
 
     @property
     def waiting(self) -> int:
@@ -169,11 +173,17 @@ class HostAdmission:
 
     def cancel(self, request: Hashable, now: float) -> None:
         """Forget a request that will not be passed to its group."""
-        if request in self._waiting:
-            share, since = self._waiting[request]
-            if now - since >= _WAIT_SHORT * self._unit and not share.is_stalled:
+        if request in self._waiting and self._has_waited_in_vain(request, now):
+            self._left_at.append(now)
+            if now - self._left_at[0] <= self._wait_max:
                 self._overloaded_until = now + self._unit
         self.release(request)
+
+    def _has_waited_in_vain(self, request: Hashable, now: float) -> bool:
+        """A request behind another does not count: that one's caller has been more patient."""
+        share, since = self._waiting[request]
+        is_first = next(iter(self._queues[share])) == request
+        return is_first and now - since >= _WAIT_SHORT * self._unit and not share.is_stalled
 
     def release(self, request: Hashable) -> None:
         """Forget a request that has ended. An unknown one is ignored."""
@@ -260,7 +270,9 @@ class HostAdmission:
             short = _WAIT_SHORT * self._unit if now < self._overloaded_until else inf
             if now - since < min(short, self._wait_max):
                 break
-            self.cancel(request, now)
+            if self._has_waited_in_vain(request, now):
+                self._overloaded_until = now + self._unit
+            self.release(request)
             refused.append(request)
         return refused
 

@@ -178,15 +178,36 @@ def test_waiting_ends_when_a_request_has_waited_in_vain():
     assert host.poll(14.0) == ([5], [2, 3, 4])
 
 
-@pytest.mark.parametrize(("left_at", "refused"), [(0.4, []), (0.6, [2])])
+@pytest.mark.parametrize(("left_at", "refused"), [(0.4, []), (0.6, [4])])
 def test_waiting_follows_the_callers(left_at, refused):
     host = Host()
-    host.offer(group(0.2), 3)
-    host.cancel(1, left_at)
-    host.cancel(99, left_at)
+    host.offer(group(0.2), 5)
+    for request in 1, 2, 3, 99:
+        host.cancel(request, left_at)
 
     assert host.poll(0.7) == ([], refused)
     assert (host.count, host.waiting) == (2 - len(refused), 1 - len(refused))
+
+
+@pytest.mark.parametrize("leaving", [[1, 2], [2, 3, 4]], ids=["few", "behind a patient caller"])
+def test_waiting_continues_when_some_callers_leave(leaving):
+    host = Host()
+    host.offer(group(0.2), 6)
+    for request in leaving:
+        host.cancel(request, 0.6)
+
+    assert host.poll(0.7) == ([], [])
+
+
+def test_waiting_forgets_the_callers_that_left_long_ago():
+    host, share = Host(), group(0.2)
+    for now in 0.0, 6.0, 12.0:
+        (admitted,) = host.offer(share, 3, now)
+        host.cancel(admitted + 1, now + 0.6)
+
+        assert host.poll(now + 0.7) == ([], [])
+        host.release(admitted + 2)
+        host.complete([admitted], now + 0.7)
 
 
 def test_room():

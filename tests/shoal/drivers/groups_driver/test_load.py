@@ -41,6 +41,18 @@ def test_a_wave_within_the_capacity_completes():
         assert hosts.leader_changes == 0
 
 
+def test_a_wave_completes_although_one_caller_leaves():
+    async def leave(host, at):
+        await asyncio.sleep(at - asyncio.get_running_loop().time())
+        await asyncio.wait_for(host.submit("g0", b"0.02"), 0.6)
+
+    with model() as hosts:
+        leaving = hosts.spawn("a", leave(hosts["a"], hosts.now + 0.1))
+
+        assert None not in hosts.offer([(0, "a", "g0", 0.02)] * 100)
+        assert type(leaving.exception()) is TimeoutError
+
+
 def test_one_slow_step_does_not_lower_the_rate_for_long():
     with model() as hosts:
         calls = hosts.arrivals(60, 7, 0.01)
