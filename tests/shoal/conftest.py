@@ -1,6 +1,7 @@
 """Checks that apply to every test of the runtime."""
 
 import inspect
+import logging
 import traceback
 from itertools import dropwhile
 
@@ -19,6 +20,16 @@ def is_read_by_a_server():
     callers = dropwhile(lambda name: name.startswith("tests."), names)  # wrappers of `finish`
     reader = next(name for name in callers if not name.startswith(INTERMEDIATE))
     return reader.startswith("shoal.") and not reader.startswith("shoal.testing.")
+
+
+@pytest.fixture(autouse=True)
+def _restore_log_level():
+    """A Consul agent sets the level for its whole process, which later tests share."""
+    logger = logging.getLogger("shoal")
+    level = logger.level
+    yield
+    if logger.level != level:
+        logger.setLevel(level)
 
 
 @pytest.fixture(autouse=True)
