@@ -59,8 +59,12 @@ class ServiceStore:
 
     async def _front(self, method: str, key: str, body: bytes = b"") -> tuple[str, int] | None:
         url, failure = self._url, Unsure
-        if method == "GET":  # Stale reads are most likely at a server that lags.
-            url = self._by_name.get(lagging(self._folder), url)
+        # A read is most likely to be stale at a server that lags, after a write at another.
+        if late := self._by_name.get(lagging(self._folder)):
+            if url == late:
+                url = self._url = next(self._urls)
+            if method == "GET":
+                url = late
         with suppress(aiohttp.ClientError, OSError):
             call = self._http.request(method, f"{url}/keys/{key}", data=body, timeout=TIMEOUT)
             async with call as response:
