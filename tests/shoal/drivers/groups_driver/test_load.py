@@ -211,3 +211,20 @@ async def test_a_waiting_command_ends_with_its_replica(cluster):
         await asyncio.gather(drop, *calls, return_exceptions=True)
 
         assert await failure(calls[-1]) == (FailureCode.REMOVED, False)
+
+
+def test_a_caller_can_leave_just_before_its_host_stops_waiting_requests():
+    async def leave_and_stop(host):
+        calls = [asyncio.create_task(host.submit("g0", b"0.02")) for _ in range(50)]
+        await asyncio.sleep(0)
+        calls[-2].cancel()  # It has not resumed when the runner stops.
+        host._runner.stop()
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    with model() as hosts:
+        task = hosts.spawn("a", leave_and_stop(hosts["a"]))
+        hosts.wait([task])
+        *_, left, refused = task.result()
+
+        assert type(left) is asyncio.CancelledError
+        assert (refused.code, refused.indeterminate) == ("stopped", False)
