@@ -120,7 +120,7 @@ def test_a_group_without_a_quorum_leaves_the_window_to_the_others():
         assert max(latencies[: len(calls)]) < 0.1
 
 
-@pytest.mark.parametrize(("leaving", "delay"), [(2, 0), (9, 0.1)], ids=["few", "behind the others"])
+@pytest.mark.parametrize(("leaving", "delay"), [(2, 0.1), (9, 0.15)], ids=["few", "not first"])
 def test_a_wave_completes_although_callers_leave(leaving, delay):
     async def leave(host, at):
         await asyncio.sleep(at - asyncio.get_running_loop().time())
@@ -129,10 +129,10 @@ def test_a_wave_completes_although_callers_leave(leaving, delay):
     with model(12) as hosts:
         hosts.offer([(0, "a", group, 0.1) for group in hosts.groups * 2])
         wave = [(0, "a", group, 0.1) for group in ["g1", *hosts.groups[2:] * 5]]
-        at = hosts.now + 0.05 + delay
+        at = hosts.now + delay
         callers = [hosts.spawn("a", leave(hosts["a"], at)) for _ in range(leaving)]
 
-        assert None not in hosts.offer(wave + [(0.1, "a", "g1", 0.1)] * 5)
+        assert None not in hosts.offer(wave + [(0.12, "a", "g1", 0.1)] * 5)
         assert {type(each.exception()) for each in callers} == {TimeoutError}
 
 
