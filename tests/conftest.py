@@ -94,6 +94,7 @@ GLUE_TESTS = (
     "sync/test_driver_*.py",
     "test_errors.py",
     "test_platform*.py",
+    "test_timeouts.py",
     "testing/determinism/*",
 )
 GLUE = re.compile("|".join(fnmatch.translate(f"tests/shoal/{each}") for each in GLUE_TESTS))

@@ -12,6 +12,7 @@ import msgpack
 from kvstore.commands import Command, Operation
 from kvstore.results import Result
 from memberlist import Address
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.errors import StoreRefused as RequestRefused
 from shoal.net.addresses import format_address
@@ -116,7 +117,7 @@ async def status(address: Address) -> dict[str, Any] | None:
     """
     channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
     try:
-        async with asyncio.timeout(ATTEMPT):
+        async with timeouts.timeout(ATTEMPT):
             channel.open()
             answer = await channel.request(RequestKind.RELAY, b"status")
     except OSError:  # includes `ConnectionError` and `TimeoutError`

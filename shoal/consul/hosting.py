@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Any, Final
 from attrs import evolve
 
 from memberlist import Address
+from shoal import timeouts
 from shoal.consul.agent.keys import tokens
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
@@ -106,7 +106,7 @@ class Hosted(HostedServer):
         self._bound = {name: address for name, address in bound.items() if address[1]}
 
     async def ready(self) -> None:
-        async with asyncio.timeout(START_TIMEOUT):
+        async with timeouts.timeout(START_TIMEOUT):
             await self.agent.settled.wait()
 
     def bound(self) -> list[Address]:

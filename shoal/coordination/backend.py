@@ -42,6 +42,7 @@ from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.refusals import QuotaExceeded as OverQuota
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
+from shoal import timeouts
 from shoal.coordination.drain import Drain
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.free_keys import FreeKeys
@@ -384,7 +385,7 @@ class Backend(ABC):
         """
         position = self.position(after)
         with suppress(TimeoutError, WatchLost):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 while True:
                     events, position = await self.changes(selection, position, WATCH_TIME)
                     for event in filter(matches, events):

@@ -16,6 +16,7 @@ from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.lanes import NOTHING_FREE, Lane, claim_writes, common_prefix, lanes
 from kvstore.results import Result, TxnOk
+from shoal import timeouts
 from shoal.coordination.errors import WatchLost
 
 #: The keys in the first page of a listing, and the approximate bytes of keys in its largest page.
@@ -188,7 +189,7 @@ class FreeKeys:
                     break
                 self._resume = None
                 try:
-                    async with asyncio.timeout(left + 1):  # a server may be unreachable
+                    async with timeouts.timeout(left + 1):  # a server may be unreachable
                         events, position = await store.changes(selection, position, left)
                 except TimeoutError:
                     break

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any, Final, Protocol
 
 from kvstore.commands import ClaimFirst
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer
 from shoal.engine.mailbox import resolve
 
@@ -82,5 +83,5 @@ class IdleWorkers:
                     group.claiming.add(future)
                     resolve(future)
                 with suppress(TimeoutError):  # until then, the same keys would look free
-                    async with asyncio.timeout(CLAIM_TIME):
+                    async with timeouts.timeout(CLAIM_TIME):
                         await group.settled.wait()

@@ -7,9 +7,9 @@ one suspect at a time, and nothing else during a suspect's last attempt.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
+from shoal import timeouts
 from shoal.engine.latch import Latch
 
 
@@ -31,7 +31,7 @@ class Isolation:
         """Wait until `claim` may run a suspect. Return False if other suspects take `timeout`."""
         self.leave(claim)
         try:
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 await self._wait_until(lambda: self._suspect is None)
         except TimeoutError:
             return False

@@ -29,6 +29,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from kvstore.commands import Command, Get, Operation, Txn
 from kvstore.results import GetOk, Result, TxnOk
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.engine.latch import Latch
 from shoal.engine.mailbox import resolve
@@ -258,7 +259,7 @@ class Lease:
         """
         deadline = self._loop.time() + seconds
         try:
-            async with asyncio.timeout_at(deadline + extra) as limit:
+            async with timeouts.timeout_at(deadline + extra) as limit:
                 self._relaxed = (limit, deadline) if extra else None
                 await work
         except TimeoutError:  # includes NoAnswer and OutcomeUnknown
@@ -380,7 +381,7 @@ class Lease:
 
     async def _write_release(self, txn: Txn) -> Result:
         """Write `txn`; raise `TimeoutError` if `LeasePool.revoke` cancels the write."""
-        async with asyncio.timeout(None) as limit:
+        async with timeouts.timeout(None) as limit:
             self._releases[limit] = self
             try:
                 return await self._store.write(txn)

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from math import inf
 from typing import Any, Final, NamedTuple
 
+from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.metrics.families import Family, Sample, counter, gauge, render
 from shoal.metrics.recording import Distribution
@@ -58,7 +59,7 @@ class _Tracked:
 
     async def sample(self) -> None:
         try:
-            async with asyncio.timeout(SAMPLE_INTERVAL):
+            async with timeouts.timeout(SAMPLE_INTERVAL):
                 found = await self.read()
         except (ShoalError, TimeoutError):
             self.values = None  # an outdated value would hide a growing backlog

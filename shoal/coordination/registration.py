@@ -14,6 +14,7 @@ from kvstore.commands import Check, Delete, Get, Put, Txn
 from kvstore.entry import Entry
 from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk
+from shoal import timeouts
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_value
 from shoal.coordination.backend import Backend, expect, one_key
@@ -151,7 +152,7 @@ class _Keeper:
         self.stopped.set()
         loop = asyncio.get_running_loop()
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 if self._task is not None and self._task.get_loop() is loop:
                     await asyncio.wait([self._task])
                 if self._cleanup is not None and self._cleanup.get_loop() is loop:

@@ -17,6 +17,7 @@ from typing import Final, Self, TypeVar
 
 from kvstore.callbacks import is_true
 from kvstore.entry import Entry
+from shoal import timeouts
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, under
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
@@ -345,7 +346,7 @@ class View(Cache[_T], PublicObject):
             NotRunning: The view's `with` block has ended, or its node has stopped.
         """
         check_count("after", after, 0)
-        async with asyncio.timeout(check_timeout(timeout)):
+        async with timeouts.timeout(check_timeout(timeout)):
             while (changed := self._next_change(after)) is not None:
                 await changed.wait()
         return self.revision
@@ -358,7 +359,7 @@ class View(Cache[_T], PublicObject):
         A snapshot is an immutable copy of the view's contents. This method raises the same
         exceptions as `changed`.
         """
-        async with asyncio.timeout(check_timeout(timeout)):
+        async with timeouts.timeout(check_timeout(timeout)):
             while True:
                 snapshot, revision = self._versioned()
                 if is_true(predicate(snapshot), "predicate"):

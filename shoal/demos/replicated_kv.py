@@ -25,6 +25,7 @@ import raft
 import shoal
 from kvstore import Check, Put
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, Write, check, picture
+from shoal import timeouts
 from shoal.compat.store_client import status
 from shoal.net.addresses import format_address
 from shoal.net.sockets import tcp_socket
@@ -256,7 +257,7 @@ async def demonstrate(directory: Path, seed: int, script: str) -> int:
     node = shoal.Node("clients", bind="127.0.0.1:0", join=places.values(), profile="local")
     load = Load(node)
     try:
-        async with asyncio.timeout(LIMIT), node:
+        async with timeouts.timeout(LIMIT), node:
             await play(processes, load, node, seed, say)
     except (shoal.ShoalError, TimeoutError) as failure:
         say(f"FAILED: {failure or f'not finished after {LIMIT:.0f} s'}")

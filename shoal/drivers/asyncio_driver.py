@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
+from shoal import timeouts
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
@@ -298,7 +299,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
     async def _open(self, stream: int, to: Address, limit: float) -> None:
         try:
-            async with asyncio.timeout(limit):
+            async with timeouts.timeout(limit):
                 reader, writer = await self._connect(
                     Destination(to, limit, self.machine, self.address, self._tried)
                 )
@@ -317,7 +318,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         addresses = await self._resolver.resolve(to.address)
         for address, timeout in to.attempts(addresses):
             with suppress(OSError, UnicodeError):  # UnicodeError: not a valid IPv6 scope
-                async with asyncio.timeout(timeout):
+                async with timeouts.timeout(timeout):
                     return await asyncio.open_connection(*address)
         raise OSError(f"cannot connect to any of {addresses}")
 

@@ -25,6 +25,7 @@ from serfevents import (
     Status,
     encode_tags,
 )
+from shoal import timeouts
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.raft_common.checks import check_functions
 from shoal.drivers.raft_common.log_messages import ServerLog
@@ -159,7 +160,7 @@ class GossipDiscovery:
 
         driver = await Driver.start(self._make_agent, on_event, *self._address)
         try:
-            async with asyncio.timeout(None) as self._block:
+            async with timeouts.timeout(None) as self._block:
                 self._driver = driver
                 self._check_room()
                 self._publish()

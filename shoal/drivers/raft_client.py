@@ -12,6 +12,7 @@ from typing import Final, Self
 from raft.arguments import check_type
 from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
 from raft.sessions.batches import Batcher, Call
+from shoal import timeouts
 
 _LOGGER: Final = logging.getLogger("shoal.raft")
 #: Minimum seconds between two warnings about a change of cluster.
@@ -184,7 +185,7 @@ class RaftClient:
     async def _make(self, call: Call) -> None:
         reply: bytes | Exception
         try:
-            async with asyncio.timeout(call.timeout):
+            async with timeouts.timeout(call.timeout):
                 reply = bytes(memoryview(await self._call(call.server, call.encode())))
             self._last_error = None
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, copy_context
 
+from shoal import timeouts
 from shoal.engine.mailbox import resolve
 
 
@@ -65,7 +66,7 @@ class Latch:
 
         The context manager suppresses that cancellation, so execution continues after the block.
         """
-        limit, is_active = asyncio.timeout(None), True
+        limit, is_active = timeouts.timeout(None), True
 
         def interrupt() -> None:
             if is_active:

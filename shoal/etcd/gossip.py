@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from memberlist import Address
+from shoal import timeouts
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, describe_os_error
 from shoal.etcd.settings import Settings
@@ -116,7 +117,7 @@ class _Asking:
         """
         for address in addresses:
             try:
-                async with asyncio.timeout(TIMEOUT):
+                async with timeouts.timeout(TIMEOUT):
                     return await self._ask(address)
             except (OSError, EOFError) as error:  # includes `TimeoutError` and `SSLError`
                 where = format_address(address)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from memberlist import Address
+from shoal import timeouts
 from shoal.errors import NotRunning
 from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer
@@ -146,7 +147,7 @@ class _Cluster:
             self._runs[index] = asyncio.create_task(server.start(stack)), stack
         has_quorum = 2 * len(self._runs) > len(self._servers)
         try:
-            async with asyncio.timeout(START_TIMEOUT) as timeout:
+            async with timeouts.timeout(START_TIMEOUT) as timeout:
                 done, _ = await asyncio.wait(
                     [task for task, _ in self._runs.values()],
                     timeout=None if has_quorum else MINORITY_WAIT,

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from memberlist import Address, JoinFinished, Keyring
 from serfevents import Member as Peer
+from shoal import timeouts
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import OWN_ADDRESS, CannotJoin, NotRunning, Refused
 from shoal.member.keys import PAUSE, find_key
@@ -117,7 +118,7 @@ class Discovery:
             await self._first_search.wait()
             # The first peer may be new too, and know neither the cluster nor its Lamport times.
             try:
-                async with asyncio.timeout(SEED_TIMEOUT):
+                async with timeouts.timeout(SEED_TIMEOUT):
                     await self._searched.wait()
             except TimeoutError:
                 asyncio.get_running_loop().call_later(FIRST_EVENT_TIMEOUT, self._searched.set)

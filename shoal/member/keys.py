@@ -6,7 +6,6 @@ have stopped accepting that key. The member therefore asks its peers which key t
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -14,6 +13,7 @@ from random import SystemRandom
 from typing import Final
 
 from memberlist import Address
+from shoal import timeouts
 from shoal.errors import Unreachable
 from shoal.net.race import AllFailed, race
 
@@ -42,6 +42,6 @@ async def find_key(
 
     some = SystemRandom().sample(peers, min(len(peers), PEERS_MAX))
     with suppress(AllFailed, TimeoutError):
-        async with asyncio.timeout(TIMEOUT):
+        async with timeouts.timeout(TIMEOUT):
             return await race([partial(ask, peer) for peer in some], Unreachable)
     return None

@@ -23,6 +23,7 @@ from memberlist.wire.streams import (
     encode_push_pull,
     seal_stream,
 )
+from shoal import timeouts
 from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
 from shoal.net.addresses import format_address
@@ -156,7 +157,7 @@ async def request_state(
     ring = key if isinstance(key, Keyring) else Keyring(() if key is None else [key])
     keys = ring.keys
     with explained(address, ring.primary, timeout):
-        async with asyncio.timeout(timeout):
+        async with timeouts.timeout(timeout):
             for each in keys or (None,):
                 is_last = not keys or each == keys[-1]
                 answer: object = False

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Any, TypeAlias, TypeVar
 
 from memberlist import MemberState
+from shoal import timeouts
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, again
@@ -133,7 +134,7 @@ class States(StateMapping, PublicObject):
         check_count("after", after, 0)
         check_timeout(timeout)
         try:
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 while (changed := self._look(lambda feed: feed.next_change(after))) is not None:
                     await changed.wait()
         except NotRunning:
@@ -149,7 +150,7 @@ class States(StateMapping, PublicObject):
         Raises the same exceptions as `changed`.
         """
         check_timeout(timeout)
-        async with asyncio.timeout(timeout):
+        async with timeouts.timeout(timeout):
             while True:
                 snapshot, revision = self._look(StateFeed.read)
                 if predicate(snapshot):

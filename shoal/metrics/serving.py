@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from memberlist.callbacks import check_plain
+from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
 
@@ -81,7 +82,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # `OSError` includes timeouts. The other errors mean a truncated or oversized request.
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            async with asyncio.timeout(_TIMEOUT):
+            async with timeouts.timeout(_TIMEOUT):
                 head = await reader.readuntil(b"\r\n\r\n")
                 writer.write(_answer(head, page))
                 await writer.drain()

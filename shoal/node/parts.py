@@ -11,6 +11,7 @@ from attrs import frozen
 
 from memberlist import Address
 from serfevents.status import Status
+from shoal import timeouts
 from shoal.metrics import render
 from shoal.node.admin.service import AdminService
 from shoal.node.client.client import StoreClient
@@ -105,7 +106,7 @@ class Server:
             return True
         (other,) = voters - {raft.id}
         try:
-            async with asyncio.timeout(REMOVAL_TIMEOUT * raft.config.election_timeout):
+            async with timeouts.timeout(REMOVAL_TIMEOUT * raft.config.election_timeout):
                 while await self._is_needed_by(other) and not self.service.is_over:
                     self.service.hand_over()  # a server that has left makes no change
                     await asyncio.sleep(raft.config.heartbeat_interval)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from memberlist import Address
+from shoal import timeouts
 from shoal.net.listeners import close_listener
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, RpcSession
@@ -178,7 +179,7 @@ class RpcServer:
     async def _read(session: RpcSession, reader: asyncio.StreamReader, begun: float) -> bytes:
         """Return the next bytes; b"" at the end of the stream, or if the handshake times out."""
         try:
-            async with asyncio.timeout_at(None if session.is_trusted else begun + HANDSHAKE_MAX):
+            async with timeouts.timeout_at(None if session.is_trusted else begun + HANDSHAKE_MAX):
                 return await reader.read(CHUNK)
         except TimeoutError:
             session.over = f"no handshake within {HANDSHAKE_MAX:g} s"

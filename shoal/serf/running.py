@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import serfevents
 from memberlist import Address, AddressUnreachable, JoinFinished, PingCompleted
 from serfevents import Left, Remember
+from shoal import timeouts
 from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.agent import SerfAgent
 from shoal.serf.snapshots import SnapshotFile
@@ -72,7 +73,7 @@ class Running:
         while True:
             is_sending = events.unsent > 0
             try:
-                async with asyncio.timeout(longest):
+                async with timeouts.timeout(longest):
                     await self._left.wait()
             except TimeoutError:
                 if not is_sending:

@@ -10,6 +10,7 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from kvstore.callbacks import is_true
 from kvstore.change import Event
+from shoal import timeouts
 from shoal.coordination import barrier, election, queue, registration, view, watch
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.election import Leader
@@ -358,5 +359,5 @@ def _deadline(timeout: float | None) -> float | None:
 
 
 async def _wait_for(latch: Latch, timeout: float | None) -> None:
-    async with asyncio.timeout(timeout):
+    async with timeouts.timeout(timeout):
         await latch.wait()

@@ -27,6 +27,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from attrs import evolve
 
+from shoal import timeouts
 from shoal.consul.agent import data_import
 from shoal.consul.agent.access import AccessCache, of_agent_master
 from shoal.consul.agent.coordinate_update import report_place
@@ -457,7 +458,7 @@ class Agent:
         """
         if not self.ready.is_set():
             try:
-                async with asyncio.timeout(self.settings.rpc_hold_timeout):
+                async with timeouts.timeout(self.settings.rpc_hold_timeout):
                     await self.ready.wait()
             except TimeoutError:
                 raise ConsulError(500, "No cluster leader") from None

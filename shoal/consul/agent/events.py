@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgpack
 
 from serfevents import PayloadTooLarge, UserEventReceived
+from shoal import timeouts
 from shoal.consul.agent.local import LocalState
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.errors import ConsulError
@@ -93,7 +94,7 @@ class Events:
     async def news(self, within: float) -> None:
         """Wait for the next event, for at most `within` seconds."""
         try:
-            async with asyncio.timeout(within):
+            async with timeouts.timeout(within):
                 await self._news.wait()
         except TimeoutError:
             return

@@ -14,6 +14,7 @@ from uuid import uuid4
 from attrs import evolve
 
 from kvstore.commands import Configure
+from shoal import timeouts
 from shoal.consul.agent.gossip import CatalogKeeper
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.settings import Settings
@@ -105,7 +106,7 @@ class Leadership:
                 # Wake immediately after a change, because an agent's health must be recorded before
                 # its services.
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK):
+                    async with timeouts.timeout(LOOK):
                         await change.wait()
 
     async def _open_gate(self) -> None:

@@ -20,6 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from shoal import timeouts
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys
@@ -148,7 +149,7 @@ class RemoteExec:
         while is_open:
             data, until = b"", loop.time() + _FLUSH
             try:
-                async with asyncio.timeout_at(until):
+                async with timeouts.timeout_at(until):
                     while is_open and len(data) < _CHUNK:
                         piece = await process.stdout.read(_CHUNK - len(data))
                         is_open = bool(piece)

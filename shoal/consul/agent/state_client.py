@@ -18,6 +18,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
+from shoal import timeouts
 from shoal.consul.agent.batching import batching_of
 from shoal.consul.agent.read_barrier import LeaseReads, SharedCall
 from shoal.consul.agent.telemetry import Telemetry
@@ -220,7 +221,7 @@ class StateClient:
             ConsulError: The settings are still not in effect after `hold_timeout` seconds.
         """
         try:
-            async with asyncio.timeout(self._hold_timeout):
+            async with timeouts.timeout(self._hold_timeout):
                 while not is_admitted():  # noqa: ASYNC110 - only after a change of the settings
                     await asyncio.sleep(_HOLD_INTERVAL)
         except TimeoutError:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
+from shoal import timeouts
 from shoal.consul.agent.local import Key, LocalCheck, LocalService, LocalState
 from shoal.consul.agent.state_client import NO_LEADER, StateClient
 from shoal.consul.errors import ConsulError
@@ -125,7 +126,7 @@ class Sync:
                     self._caught_up.set()
                 due = min([self._compare_at, *self._late.values()])
                 with suppress(TimeoutError):
-                    async with asyncio.timeout_at(due):
+                    async with timeouts.timeout_at(due):
                         await self._changed.wait()
 
     def rename(self, node: Definition) -> None:
@@ -149,7 +150,7 @@ class Sync:
         service in the catalog with its next request.
         """
         with suppress(TimeoutError):
-            async with asyncio.timeout(_MOMENT):
+            async with timeouts.timeout(_MOMENT):
                 await self._caught_up.wait()
 
     async def news(self, within: float) -> None:

@@ -24,6 +24,7 @@ from h2.events import (
 )
 from h2.exceptions import ProtocolError
 
+from shoal import timeouts
 from shoal.consul.checks.tcp import tls, why
 from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 from shoal.errors import reduce_error
@@ -75,7 +76,7 @@ async def run(definition: dict[str, Any]) -> Result:
     """
     place, _, service = definition["GRPC"].partition("/")
     try:
-        async with asyncio.timeout(seconds(definition, "Timeout", TIMEOUT)):
+        async with timeouts.timeout(seconds(definition, "Timeout", TIMEOUT)):
             message = await _ask(definition, place, service.encode())
     except TimeoutError:
         return Result(CRITICAL, str(_Failed("DeadlineExceeded", "Deadline Exceeded")))

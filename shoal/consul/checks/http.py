@@ -19,6 +19,7 @@ from urllib.parse import SplitResult, quote, unquote_to_bytes, urljoin, urlsplit
 import h11
 from attrs import frozen
 
+from shoal import timeouts
 from shoal.consul.checks.tcp import tls, why
 from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
 from shoal.consul.rules.text import without_password
@@ -58,7 +59,7 @@ async def run(definition: dict[str, Any]) -> Result:
     url = without_password(given)  # others may read the output
     tail = Tail(output_max(definition))
     try:
-        async with asyncio.timeout(seconds(definition, "Timeout", TIMEOUT)):
+        async with timeouts.timeout(seconds(definition, "Timeout", TIMEOUT)):
             answer = await _follow(definition, method, given, tail)
     except TimeoutError:
         text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from attrs import define
 
+from shoal import timeouts
 from shoal.consul.agent.local import LocalCheck, LocalState
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.checks import docker, grpc, http, script, tcp
@@ -184,7 +185,7 @@ class Checks:
         while True:
             reported.clear()
             try:
-                async with asyncio.timeout(ttl):
+                async with timeouts.timeout(ttl):
                     await reported.wait()
             except TimeoutError:
                 last = self._runs[check.id].last

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
+from shoal import timeouts
 from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
 from shoal.net.pipes import close_pipes, kill
 from shoal.parsing.durations import SECOND, format_duration
@@ -24,7 +25,7 @@ async def run(definition: dict[str, Any]) -> Result:
     timeout = seconds(definition, "Timeout", TIMEOUT)
     tail = Tail(output_max(definition))
     try:
-        async with asyncio.timeout(timeout):
+        async with timeouts.timeout(timeout):
             code = await execute(definition["ScriptArgs"], tail)
     except TimeoutError:
         text = format_duration(int(timeout * SECOND))

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Sequence
 from typing import Any, Final
 
+from shoal import timeouts
 from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 
 TIMEOUT: Final = 10.0
@@ -17,7 +18,7 @@ async def run(definition: dict[str, Any]) -> Result:
     place = definition["TCP"]
     host, _, port = place.rpartition(":")
     try:
-        async with asyncio.timeout(seconds(definition, "Timeout", TIMEOUT)):
+        async with timeouts.timeout(seconds(definition, "Timeout", TIMEOUT)):
             _, writer = await asyncio.open_connection(host.strip("[]"), port)
     except (OSError, ValueError, OverflowError) as error:
         return Result(CRITICAL, f"dial tcp {place}: {why(error)}")

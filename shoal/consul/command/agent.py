@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from shoal import platforms
+from shoal import platforms, timeouts
 from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.journal import Formatter, set_level
@@ -156,7 +156,7 @@ async def _live(
     while code is None:
         LOGGER.error("the agent stopped unexpectedly and is restarting")
         with suppress(TimeoutError):
-            async with asyncio.timeout(PAUSE):
+            async with timeouts.timeout(PAUSE):
                 while await signals.get() is platforms.SIGHUP:
                     pass
             return 1

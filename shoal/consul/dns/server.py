@@ -8,6 +8,7 @@ import socket
 import struct
 from typing import TYPE_CHECKING, Final
 
+from shoal import timeouts
 from shoal.consul.dns.messages import Question, read_question, refuse, write_answer
 from shoal.consul.dns.resolver import Resolver
 from shoal.consul.rules.dns_answers import Answer
@@ -124,7 +125,7 @@ class DnsServer(asyncio.DatagramProtocol):
         writer: asyncio.StreamWriter,
     ) -> None:
         while True:
-            async with asyncio.timeout(_IDLE_MAX):
+            async with timeouts.timeout(_IDLE_MAX):
                 (size,) = struct.unpack("!H", await reader.readexactly(2))
                 data = await reader.readexactly(size)
             self._connections.pop(task, None)
@@ -133,7 +134,7 @@ class DnsServer(asyncio.DatagramProtocol):
             if answer is None:
                 return
             writer.write(struct.pack("!H", len(answer)) + answer)
-            async with asyncio.timeout(_IDLE_MAX):
+            async with timeouts.timeout(_IDLE_MAX):
                 await writer.drain()
 
     # --- both

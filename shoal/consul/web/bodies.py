@@ -16,6 +16,7 @@ from typing import Final
 
 from aiohttp import StreamReader
 
+from shoal import timeouts
 from shoal.consul.errors import ConsulError
 
 #: The base timeout of a body in seconds, and the number of received bytes that extends the timeout
@@ -46,7 +47,7 @@ class Bodies:
                 together exceeded their maximum size.
         """
         parts, size, began = [], 0, asyncio.get_running_loop().time()
-        time = asyncio.timeout_at(began + TIME)
+        time = timeouts.timeout_at(began + TIME)
         self._sizes[time] = 0
         if limit > SIZE_MAX:
             self._large_limits[time] = limit

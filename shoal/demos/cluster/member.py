@@ -19,6 +19,7 @@ from memberlist import (
     UserStateReceived,
 )
 from serfevents import encode_tags
+from shoal import timeouts
 from shoal.demos.cluster.freezable import Freezable
 from shoal.demos.cluster.serf_protocol import SERF_VERSIONS, SerfGuest
 from shoal.demos.cluster.timeline import Timeline
@@ -144,7 +145,7 @@ class Member:
             await asyncio.sleep(3 * self.cluster.config.gossip_interval)  # intent before leave
         self.call(self.machine.leave)
         with suppress(TimeoutError):
-            async with asyncio.timeout(10.0):
+            async with timeouts.timeout(10.0):
                 await self._left.wait()
         self.fate = "left"
         await self._driver.close()

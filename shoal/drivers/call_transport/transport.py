@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from raft.arguments import check_type
 from raft.codec import split_urgent
+from shoal import timeouts
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
 from shoal.drivers.groups_driver.driver import GroupsDriver
@@ -187,7 +188,7 @@ class CallTransport:
     async def _flush(self) -> None:
         timeout = self._settings.election_timeout
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 while any(link.is_delivering for link in self._links.values()):  # noqa: ASYNC110
                     await asyncio.sleep(timeout / 200)
 

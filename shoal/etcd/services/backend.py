@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.errors import ShoalError
 from shoal.etcd.gossip import KeyedNode
@@ -259,7 +260,7 @@ class Backend:
         """
         if (wanted := self._acknowledged) > self.etcd.revision:
             try:
-                async with asyncio.timeout(self.settings.election_timeout / 1000):
+                async with timeouts.timeout(self.settings.election_timeout / 1000):
                     await self.node.until(lambda: self.etcd.revision >= wanted)
             except TimeoutError:
                 self._acknowledged = 0

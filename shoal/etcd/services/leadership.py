@@ -15,6 +15,7 @@ from collections.abc import Awaitable
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
+from shoal import timeouts
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.users import refused
@@ -73,7 +74,7 @@ class LeaderGuard:
         async def guarded_stream(call: Exchange) -> None:
             assert stream is not None
             check_role(b"")
-            scope = asyncio.timeout(None)
+            scope = timeouts.timeout(None)
             try:
                 async with scope:
                     self._streams[scope] = self._requires_leader(call.caller)

@@ -10,6 +10,7 @@ from typing import Any, Final, cast
 from aiohttp import web
 
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
+from shoal import timeouts
 from shoal.etcd.http2.connection import STREAM_WINDOW, Connection
 from shoal.etcd.http2.frames import PAYLOAD_MAX, PREFACE, Error
 from shoal.etcd.settings import Settings
@@ -66,7 +67,7 @@ class Port:
         for connection in tuple(self.connections):
             connection.end()
         with suppress(TimeoutError):
-            async with asyncio.timeout(FAREWELL):
+            async with timeouts.timeout(FAREWELL):
                 while self.connections:  # noqa: ASYNC110 - over within a turn of the event loop
                     await asyncio.sleep(0)
         for connection in tuple(self.connections):

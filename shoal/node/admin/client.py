@@ -12,6 +12,7 @@ from uuid import uuid4
 import msgspec
 
 from raft.discovery.peers import server_name
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import Refused, ShoalError
 from shoal.node.admin.backup_file import BackupWriter, Header
@@ -120,7 +121,7 @@ class AdminClient:
             while done < header.size:
                 send = self.ask if is_direct else self.call
                 try:
-                    async with asyncio.timeout(self._client.timeout if is_direct else None):
+                    async with timeouts.timeout(self._client.timeout if is_direct else None):
                         part = await send(server, ReadBackup(backup, done), bytes)
                 except (TryAgain, TimeoutError):
                     if not is_direct:
@@ -134,7 +135,7 @@ class AdminClient:
             writer.finish()
         finally:
             with suppress(ShoalError, TimeoutError):  # the server also abandons an idle backup
-                async with asyncio.timeout(END_TIMEOUT):
+                async with timeouts.timeout(END_TIMEOUT):
                     await self.call(server, EndBackup(backup), object)
         return header
 

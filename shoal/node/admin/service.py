@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from raft import Role, Snapshot
 from raft.discovery.peers import Stage, server_name
+from shoal import timeouts
 from shoal.engine.release import release
 from shoal.errors import Refused
 from shoal.metrics import Family, gauge
@@ -258,7 +259,7 @@ class AdminService:
         if known and known.server.stage is Stage.MEMBER and not self._is_ours(server):
             return foreign_problem(self._machine.cluster, known)
         try:
-            async with asyncio.timeout(REPORT_TIMEOUT):
+            async with timeouts.timeout(REPORT_TIMEOUT):
                 return await self._peers.ask(server, messages.GetReport(), Report)
         except TimeoutError:
             return "does not respond"
@@ -313,7 +314,7 @@ class AdminService:
         own, servers = self._raft.id, self._machine.servers
         for id_ in [id_ for id_, it in servers.items() if it.is_alive and self._is_ours(id_)]:
             with suppress(TryAgain, Refused, TimeoutError):
-                async with asyncio.timeout(REPORT_TIMEOUT):
+                async with timeouts.timeout(REPORT_TIMEOUT):
                     if id_ != own and await self._peers.ask(id_, messages.IsRemoved(own), bool):
                         return True
         return False

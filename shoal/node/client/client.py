@@ -22,6 +22,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import SessionRenew
 from raft.sessions import Close, encode_request
 from raft.sessions.requests import OUTSTANDING_MAX
+from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
@@ -344,7 +345,7 @@ class StoreClient:
         sessions, self._sessions.open = self._sessions.open, []
         try:
             with suppress(OSError):
-                async with asyncio.timeout(CLOSE_TIMEOUT):
+                async with timeouts.timeout(CLOSE_TIMEOUT):
                     while sessions and (leader := self.tracker.leader):
                         request = encode_request(Close(sessions.pop().id))
                         await self._attempt(leader, RequestKind.WRITE, request)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -26,6 +25,7 @@ from kvstore.commands import (
 )
 from kvstore.refusals import Unsupported
 from kvstore.results import CountOk, Result
+from shoal import timeouts
 from shoal.coordination.backend import Position, expect
 from shoal.coordination.errors import NoAnswer, ResponseTooLarge, WatchLost
 from shoal.coordination.kvstore_backend import KvstoreBackend
@@ -178,11 +178,11 @@ class ShoalBackend(KvstoreBackend):
         """Return the cluster's status; see `Node.status`."""
         has_quorum = False
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 await self.revision()
                 has_quorum = True
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 response = await self._client().read(STATUS_REQUEST, kind=RequestKind.STALE)
             if (status := decode_status(response, has_quorum=has_quorum)) is None:
                 raise Refused("the server sent an invalid status")

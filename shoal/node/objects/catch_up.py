@@ -21,6 +21,7 @@ from msgspec.msgpack import decode, encode
 
 from raft import Role
 from raft.discovery.peers import server_name
+from shoal import timeouts
 from shoal.node.objects import messages
 from shoal.node.objects.admission import Admission
 from shoal.node.objects.health import Health
@@ -289,7 +290,7 @@ class CatchUp:
 
     async def _ask(self, peer: str, request: bytes, kind: type, seconds: float) -> Any:
         with suppress(OSError, msgspec.DecodeError):  # includes `TimeoutError`
-            async with asyncio.timeout(seconds):
+            async with timeouts.timeout(seconds):
                 answer = await self._scheduler.client.read_from(peer, request)
             if type(answer) is Done and answer.result.startswith(messages.RETURNED):
                 return decode(answer.result[1:], type=kind)

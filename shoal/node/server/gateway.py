@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from memberlist import Address, StreamRejected
+from shoal import timeouts
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.shared import CHUNK
 from shoal.node.cluster.server_tag import ServerInfo
@@ -90,7 +91,7 @@ class GatewayDriver(Driver[Any]):
             return
         if len(self._tunnels) > min(TUNNELS_MAX, files_max() // 8):
             self._tunnels.pop(next(iter(self._tunnels))).transport.abort()
-        async with asyncio.timeout(CONNECT_TIMEOUT):
+        async with timeouts.timeout(CONNECT_TIMEOUT):
             from_store, to_store = await asyncio.open_connection(*address)
         writer.write(ACCEPTED)
         copies = [
@@ -109,7 +110,7 @@ async def _read_request(data: bytes, reader: asyncio.StreamReader) -> str:
     """Return the server ID in the request that begins with `data`; "" if the request is invalid."""
     head = len(PREFIX) + 1
     with suppress(OSError, EOFError):
-        async with asyncio.timeout(HANDSHAKE_TIMEOUT):
+        async with timeouts.timeout(HANDSHAKE_TIMEOUT):
             data += await reader.readexactly(max(0, head - len(data)))
             if data.startswith(PREFIX):
                 data += await reader.readexactly(max(0, head + data[head - 1] - len(data)))

@@ -14,6 +14,7 @@ from typing import Final
 
 from memberlist import Address, NodeState
 from raft.messages import Heartbeat, HeartbeatResponse, Message
+from shoal import timeouts
 from shoal.net.addresses import format_address
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.server.tls_policy import TlsPolicy
@@ -175,9 +176,9 @@ class PeerConnection(FramedConnection):
         since = self._failing_since
         try:
             self.session = self._encrypt()
-            async with asyncio.timeout(CONNECT_TIMEOUT):
+            async with timeouts.timeout(CONNECT_TIMEOUT):
                 await self._loop.create_connection(lambda: self, *address)
-            async with asyncio.timeout(HANDSHAKE_TIMEOUT):  # it may wait behind many clients
+            async with timeouts.timeout(HANDSHAKE_TIMEOUT):  # it may wait behind many clients
                 await self._begun
         except OSError as error:
             self.close()  # the next message tries again

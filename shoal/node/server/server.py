@@ -21,6 +21,7 @@ from typing import Final, Protocol
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from raft.discovery.peers import server_name
+from shoal import timeouts
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
@@ -358,7 +359,7 @@ class StoreServer:
         servers change. Return whether it holds.
         """
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 while not self.is_over and not condition():
                     self._conditions[future := self._loop.create_future()] = condition
                     try:

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.change import Event
+from shoal import timeouts
 from shoal.coordination.backend import Deletions
 from shoal.engine.mailbox import resolve
 from shoal.remote.etcd.watches import Subscription, WatchStream
@@ -65,7 +66,7 @@ class EtcdDeletionLog:
     async def _wait(self, keys: Collection[str], after: int, timeout: float) -> Deletions | None:
         if not self.is_open:
             with suppress(TimeoutError):
-                async with asyncio.timeout(timeout), self._opening:
+                async with timeouts.timeout(timeout), self._opening:
                     await self._open()
             return None
         if self._since <= after and self._deleted(after).isdisjoint(keys):

@@ -28,6 +28,7 @@ from kvstore.commands import (
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
+from shoal import timeouts
 from shoal.coordination.backend import DeletionLog, Position, expect
 from shoal.coordination.claim import SHORT_LINE
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
@@ -511,7 +512,7 @@ class EtcdStore(RemoteStore):
         if bounds[1] or selection.start is None:
             return await super().wait_for_change(selection, after, timeout, matches)
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 stream, subscription = await self._subscribe(bounds, None)
                 try:
                     return await self._next_change(subscription, selection, after, timeout, matches)

@@ -19,6 +19,7 @@ from kvstore.entry import Entry
 from kvstore.lanes import common_prefix
 from kvstore.refusals import Refusal
 from kvstore.results import PutOk, RangeOk, Result, TxnOk
+from shoal import timeouts
 from shoal.coordination.backend import Position, expect, now_ms
 from shoal.coordination.errors import StoreRefused, WatchLost
 from shoal.errors import Unreachable
@@ -66,7 +67,7 @@ class PostgresqlBackend(RemoteStore):
         deadline = loop.time() + self._timeout
         last_attempt = loop.time() + min(self._timeout, CONNECT_TIME) - PAUSES[1]
         with suppress(TimeoutError):
-            async with asyncio.timeout_at(deadline):
+            async with timeouts.timeout_at(deadline):
                 while not self._pool.level:
                     try:
                         await self._pool.open(create=self.creates_schema)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
+from shoal import timeouts
 from shoal.errors import Refused
 from shoal.remote.base import RemoteStore
 from shoal.remote.postgresql import schema, setup
@@ -158,7 +159,7 @@ class Pool:
 
 async def _fetch_password(function: Callable[[], object]) -> str:
     try:
-        async with asyncio.timeout(SETUP_TIME):
+        async with timeouts.timeout(SETUP_TIME):
             password = await asyncio.to_thread(function)
     except Exception as error:  # noqa: BLE001 - a secret store may be unavailable for a while
         raise Failure(f"the password function failed: {error!r}") from None

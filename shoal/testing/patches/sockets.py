@@ -19,7 +19,7 @@ from ipaddress import ip_address
 from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
-from shoal import platforms
+from shoal import platforms, timeouts
 from shoal.testing.errors import refuse
 from shoal.testing.patches.state import Running, replacing
 from shoal.testing.sim.calls import source_line
@@ -90,7 +90,7 @@ async def _ready(endpoints: dict[Endpoint, int], timeout: float | None) -> bool:
         endpoint.watchers[changed] = changed.set
     try:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 while not any(each.events & wanted for each, wanted in endpoints.items()):
                     changed.clear()
                     await changed.wait()

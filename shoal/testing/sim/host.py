@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar, cast
 from raft import Persist, Stored
 from raft.discovery.bootstrap import BootstrapState
 from raft.testing import Disk
+from shoal import timeouts
 from shoal.engine.backend import CHOSEN
 from shoal.engine.calls import Pending
 from shoal.testing.errors import refuse
@@ -388,7 +389,7 @@ async def _peek(question: Callable[..., _T], arguments: tuple[Any, ...]) -> _T:
 
 
 async def _limited(work: Coroutine[Any, Any, _T], until: float) -> _T:
-    async with asyncio.timeout_at(until):
+    async with timeouts.timeout_at(until):
         return await work
 
 

@@ -36,6 +36,7 @@ from kvstore.commands import (
 from kvstore.keys import first_of
 from kvstore.refusals import NoSession, Refusal
 from kvstore.results import RenewOk, Result, SessionOk
+from shoal import timeouts
 from shoal.coordination.backend import Position, expect
 from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.engine.mailbox import resolve
@@ -256,7 +257,7 @@ class _Link:
 
     async def exchange(self, serve: Callable[[], None], timeout: float) -> None:
         try:
-            async with asyncio.timeout(timeout):
+            async with timeouts.timeout(timeout):
                 await self._travel(self._host, self._server)
                 serve()
                 await self._travel(self._server, self._host)

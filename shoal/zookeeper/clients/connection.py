@@ -20,6 +20,7 @@ from time import perf_counter
 from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
+from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.net.addresses import format_address
 from shoal.net.turns import loop_turns
@@ -478,7 +479,7 @@ class Connection(asyncio.Protocol):
         try:
             if not await self._has_caught_up(seen):
                 return
-            async with asyncio.timeout(limit):
+            async with timeouts.timeout(limit):
                 if session:
                     grant = await sessions.attach(session, password)
                 else:
@@ -499,7 +500,7 @@ class Connection(asyncio.Protocol):
 
     async def _has_caught_up(self, zxid: int) -> bool:
         try:
-            async with asyncio.timeout(CATCH_UP_TIMEOUT):
+            async with timeouts.timeout(CATCH_UP_TIMEOUT):
                 await self._sessions.wait_for(zxid)
         except TimeoutError:
             detail = f"client's zxid {zxid:#x}, server's zxid {self._sessions.zxid:#x}"

@@ -13,9 +13,9 @@ is likely, but not guaranteed, to see the write.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
+from shoal import timeouts
 from shoal.zookeeper.ensemble import ZookeeperNode
 
 #: The maximum delay of a read, in seconds.
@@ -89,7 +89,7 @@ class Freshness:
         """
         node = self._node
         try:
-            async with asyncio.timeout(min(DELAY_MAX, session_timeout / 4000)):
+            async with timeouts.timeout(min(DELAY_MAX, session_timeout / 4000)):
                 await node.until(lambda: node.copy.index >= index)
         except TimeoutError:
             self._overdue = max(self._overdue, index)

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from kvstore.dialects.zookeeper.quotas import exceeded
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from kvstore.dialects.zookeeper.values import WatchedEvent
+from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.parsing.text import printable
 from shoal.zookeeper.clients.freshness import Freshness
@@ -207,7 +208,7 @@ class Sessions:
     async def wait_for_upgrade(self) -> None:
         """Wait until the state of a new or upgraded ensemble has the last format."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(UPGRADE_TIMEOUT):
+            async with timeouts.timeout(UPGRADE_TIMEOUT):
                 await self.node.until(lambda: not self._is_upgrading)
 
     @property

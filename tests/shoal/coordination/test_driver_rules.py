@@ -12,6 +12,7 @@ from contextlib import suppress
 import pytest
 
 import shoal
+from shoal import timeouts
 from tests.support.driver_recipes import errors, on_followers
 from tests.support.recipes import started
 
@@ -286,7 +287,7 @@ def test_finished(has_suppressed, caplog):
         request.cancel()
         assert await handover(lock(two)) == RELEASED
         with suppress(TimeoutError):
-            async with asyncio.timeout(1):
+            async with timeouts.timeout(1):
                 await in_group(lock(one))
         assert await handover(lock(two)) == RELEASED
         with suppress(KeyError):
