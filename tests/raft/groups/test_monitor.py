@@ -7,6 +7,7 @@ import pytest
 from raft import Config, Raft
 from raft.groups import GroupOutput
 from raft.groups.monitoring.health import ReplicaHealth
+from raft.statemachine import Applier, ReplicatedStateMachine, Task
 from raft.testing.group_cluster import Ledger
 from tests.raft.groups.support import CONFIG, Hosts, Lone
 
@@ -225,6 +226,30 @@ def test_a_failed_replica_is_reported_and_its_probe_has_no_outcome():
     assert problem.endswith("(generation 3)")
     inner = [each.output for each in outputs if type(each) is GroupOutput]
     assert {each.context for each in inner if hasattr(each, "indeterminate")} <= {None, "submit"}
+
+
+def test_an_application_that_falls_behind_is_reported_until_it_catches_up():
+    def make(_group, server, stored, now):
+        return ReplicatedStateMachine(server, CONFIG, rng=Random(1), now=now, stored=stored)
+
+    def run(start, end, *, applies):
+        for now in range(start, end):
+            outputs = [each.output for each in lone.pump(now) if type(each) is GroupOutput]
+            tasks.extend(each for each in outputs if isinstance(each, Task))
+            while applies and tasks:
+                task = tasks.pop(0)
+                lone.groups["g"].finished(task, applier.run(task), now)
+        return "".join(monitor.problems())
+
+    lone, applier, tasks = Lone(make=make), Applier(Ledger()), []
+    monitor = lone.groups.monitor(Random(1), 0.0)
+    lone.groups.create("g", ["a"], 0.0)
+    run(0, 5, applies=True)
+    lone.groups["g"].submit(b"x", 5.0)
+
+    assert run(5, 14, applies=False) == ""
+    assert run(14, 18, applies=False).startswith("group 'g': the application is too far behind")
+    assert run(18, 24, applies=True) == ""
 
 
 def test_a_bare_raft_is_judged_by_its_elections():
