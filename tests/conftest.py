@@ -106,6 +106,9 @@ RUNTIME = re.compile(
     r"|parsing|portable|process|remote|testing|visualise|zookeeper)/.*\.py"
 )
 
+# Benchmarks, fuzzers and other helpers, which have no doctests.
+HELPER = re.compile(r"tests/(.*/)?(?!test_)\w+\.py")
+
 
 def at_least_one(text: str) -> int:
     """Parse a command-line count, which must be at least 1."""
@@ -165,11 +168,13 @@ def is_short(config: pytest.Config) -> bool:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Use few Hypothesis examples in the default suite."""
+    """Use few Hypothesis examples in the default suite, and import only what it needs."""
     if config.getoption("--quick") and config.getoption("--all"):
         raise pytest.UsageError("--quick and --all exclude each other")
     if is_short(config):
         settings.load_profile("few")
+    if omits_runtime(config) or re.fullmatch(r"glue( and (not )?\w+)*", config.option.markexpr):
+        config.pluginmanager.register(Omissions())
 
 
 def is_default(item: pytest.Item) -> bool:
@@ -183,13 +188,18 @@ def omits_runtime(config: pytest.Config) -> bool:
     return is_short(config) and config.args_source is pytest.Config.ArgsSource.TESTPATHS
 
 
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip the files that cannot have a selected test, because importing them takes seconds."""
-    name = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
-    is_unwanted = omits_runtime(config) or re.fullmatch(
-        r"glue( and (not )?\w+)*", config.option.markexpr
-    )
-    return True if is_unwanted and RUNTIME.fullmatch(name) and not GLUE.match(name) else None
+class Omissions:
+    """Skips the files that cannot have a selected test.
+
+    Importing them takes seconds, and each simulation then searches every imported module. This is
+    a plugin, because pytest asks a `conftest.py` only about the files below its own folder.
+    """
+
+    def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
+        name = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
+        is_glue = GLUE.match(name) or GLUE.match(f"tests/{name}")  # tests mirror the source
+        is_runtime = RUNTIME.fullmatch(name) and not is_glue
+        return True if is_runtime or HELPER.fullmatch(name) else None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

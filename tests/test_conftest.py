@@ -145,5 +145,15 @@ def test_the_default_suite_omits_the_runtime_but_not_its_glue(suite):
         suite.runpytest_subprocess(*asked).assert_outcomes(passed=4)
 
 
+def test_the_default_suite_imports_neither_the_runtime_nor_unused_helpers(suite):
+    suite.makeini("[pytest]\ntestpaths = shoal tests\naddopts = --doctest-modules")
+    names = ("shoal/testing/determinism/wanted", "shoal/etcd/frozen", "tests/benchmarks/bench_it")
+    suite.makepyfile(**dict.fromkeys(names, '""">>> pass"""'))
+    (suite.path / "conftest.py").rename(suite.path / "tests/conftest.py")
+
+    suite.runpytest_subprocess().assert_outcomes(passed=1)
+    suite.runpytest_subprocess("--all").assert_outcomes(passed=3)
+
+
 def test_each_pattern_of_the_glues_tests_matches_a_file() -> None:
     assert [each for each in GLUE_TESTS if not any((ROOT / "tests/shoal").glob(each))] == []

@@ -8,7 +8,7 @@ import pytest
 
 from tests.manual import ROOT, blocks
 
-pytestmark = [pytest.mark.slow, pytest.mark.smoke]
+pytestmark = pytest.mark.slow
 
 #: Modules and packages that the manual's `Node` example must not load.
 UNUSED = (
