@@ -7,6 +7,7 @@ protected after the reference has hidden it.
 The exit code is 1 after a breaking change, and `SKIPPED` without the release's commit.
 """
 
+import gc
 import json
 import subprocess
 import sys
@@ -105,4 +106,5 @@ def main():
 
 
 if __name__ == "__main__":
+    gc.disable()  # searching the syntax trees of two releases for garbage finds almost none
     sys.exit(main())

@@ -105,33 +105,32 @@ KERNEL_BEGIN = "# --- network kernel"
 KERNEL_END = "# --- end of the network kernel"
 
 
-parse = cache(ast.parse)
-
-
 # --- imports and calls
 
 
 @cache
-def imports(tree):
+def imports(source):
     """Return the line, the module and the name (None for a whole module) of each import."""
-    return list(_imports(tree))
+    return list(_imports(ast.parse(source)))
 
 
 def _imports(tree):
-    for node in ast.walk(tree):
+    for node in ast.iter_child_nodes(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name, None) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
             # Style: imports are absolute; a relative one shows as "." and is refused.
             module = "." if node.level else node.module or ""
             yield from ((node.lineno, module, alias.name) for alias in node.names)
+        elif not isinstance(node, ast.expr):  # an expression cannot contain an import
+            yield from _imports(node)
 
 
 def import_faults(source: str, package: str, name: str = "") -> list[str]:
     """Return what the module called `name` of `package` may not import."""
     allowed = STDLIB | THIRD_PARTY[package] | {package} | EXTRAS.get(name, frozenset())
     faults = []
-    for line, module, imported in imports(parse(source)):
+    for line, module, imported in imports(source):
         root = module.partition(".")[0]
         if root in FIVE and root != package:
             faults.append(f"{line}: {package} must not know {root}")
@@ -147,7 +146,7 @@ def import_faults(source: str, package: str, name: str = "") -> list[str]:
 def purity_faults(source: str) -> list[str]:
     """Return the uses of what a deterministic machine must not touch."""
     faults = []
-    for node in ast.walk(parse(source)):
+    for node in ast.walk(ast.parse(source)):
         match node:
             case ast.Attribute(value=ast.Name(id="random"), attr=name) if name != "Random":
                 faults.append(f"{node.lineno}: random.{name} is global")
@@ -283,7 +282,7 @@ def dependencies(sources: Mapping[str, str]) -> dict[str, set[str]]:
     graph: dict[str, set[str]] = {}
     for name, source in sources.items():
         targets = graph.setdefault(name, set())
-        for _, module, imported in imports(parse(source)):
+        for _, module, imported in imports(source):
             whole = f"{module}.{imported}"
             targets |= {whole if whole in sources else module} & sources.keys()
     return graph
@@ -393,7 +392,7 @@ def impure_imports(source: str) -> list[str]:
     """Return the imports that touch the world outside."""
     return [
         f"{line}: import of {module}"
-        for line, module, name in imports(parse(source))
+        for line, module, name in imports(source)
         if module.partition(".")[0] in IMPURE and (module, name) not in PURE_NAMES
     ]
 
