@@ -13,7 +13,7 @@ from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from tests.support.simulated_store import URL, with_servers
 
-pytestmark = [pytest.mark.slow, pytest.mark.smoke]
+pytestmark = pytest.mark.slow
 
 ROUNDS = 3
 NUMBERS = count()
