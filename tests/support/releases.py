@@ -23,6 +23,7 @@ RELEASES = {
     "1.1.0": "4a125e60",
     "1.2.0": "63e47c8e",
     "1.3.0": "13f7bdda",
+    "1.4.0": "8eab9d8a",
 }
 LAST = list(RELEASES)[-1]
 
