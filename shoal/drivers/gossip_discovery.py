@@ -32,7 +32,7 @@ from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.retirement import ensure_removal, is_member
 from shoal.errors import NameTaken, NotRunning
-from shoal.serf.agent import DEFAULT_CONFIG, SerfAgent, SnapshotFailed
+from shoal.serf.agent import SerfAgent, SnapshotFailed
 
 _T = TypeVar("_T")
 
@@ -88,7 +88,7 @@ class GossipDiscovery:
             and a failed member may return at another address after a second.
     """
 
-    CONFIG: ClassVar[memberlist.Config] = DEFAULT_CONFIG.changed(
+    CONFIG: ClassVar[memberlist.Config] = SerfAgent.CONFIG.changed(
         heal_interval=2.0, dead_reclaim_time=1.0
     )
 

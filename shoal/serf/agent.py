@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from os import urandom
 from random import Random
-from typing import Any, NoReturn, TypedDict, Unpack
+from typing import Any, ClassVar, NoReturn, TypedDict, Unpack
 
 import memberlist
 import serfevents
@@ -89,9 +89,7 @@ class SerfAgent(Routing):
         address: The IP address and port for UDP and TCP, or None for a custom transport that
             addresses peers by name. With a custom transport, deliver each `SendMessage` output, and
             pass incoming messages to `receive_message`.
-        config: The `memberlist` configuration; by default the LAN preset with Serf's protocol
-            versions. In a custom configuration, set `app_versions=(2, 5, 5)`, because Serf agents
-            reject a member with incompatible versions.
+        config: The `memberlist` configuration; derive it with `SerfAgent.CONFIG.changed`.
         events: The `serfevents` configuration; by default Serf's settings, with the gossip interval
             taken from `config`.
         rng: The source of all randomness except encryption nonces; pass `Random()` in production.
@@ -119,12 +117,17 @@ class SerfAgent(Routing):
         entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
+        CONFIG: The default `config`: the LAN preset with Serf's protocol versions. Agents with
+            these versions and agents without them refuse each other. For another preset, write
+            `Config.wan(app_versions=SerfAgent.CONFIG.app_versions)`.
         membership: The `Memberlist`. Callers may read its state, but must make all changes through
             the agent's methods.
         events: The `SerfEvents` state machine. Callers may read its state, but must make all
             changes through the agent's methods.
         member_state: The members' key-value state. Change it with `set_state` and `delete_state`.
     """
+
+    CONFIG: ClassVar[memberlist.Config] = DEFAULT_CONFIG
 
     def __init__(
         self,

@@ -19,6 +19,7 @@ from memberlist import (
     MemberlistError,
     MergeRefused,
     NameConflict,
+    SendMessage,
 )
 from memberlist.testing import Birth, Cluster
 from serfevents import (
@@ -607,3 +608,27 @@ def test_members_converge_after_a_storm(seed: int) -> None:
         assert statuses(cluster, name) == ["alive"] * 5, name
     joins = [e for _, e in told(cluster, MembersChanged) if e.change is Change.JOIN]
     assert joins
+
+
+@pytest.mark.parametrize(
+    ("config", "contacted"),
+    [
+        (SerfAgent.CONFIG.changed(probe_interval=2), 1),
+        (Config.wan(app_versions=SerfAgent.CONFIG.app_versions), 1),
+        (Config.lan(), 0),
+    ],
+)
+def test_a_configuration_derived_from_the_default_joins_a_default_agent(config, contacted):
+    agents = {
+        "a": SerfAgent("a", None, rng=Random(1), now=0),
+        "b": SerfAgent("b", None, config, rng=Random(2), now=0),
+    }
+    agents["b"].join(["a"], now=0)
+    joins = []
+    for name in "ba" * 5:
+        for output in iter(agents[name].poll, None):
+            if isinstance(output, SendMessage):
+                agents[output.name].receive_message(output.data, 0)
+            elif isinstance(output, JoinFinished):
+                joins.append(output.contacted)
+    assert joins == [contacted]
