@@ -244,7 +244,7 @@ class Healer:
         The seeds are the addresses that were passed to earlier joins. A seed is skipped if an alive
         or suspect member has the seed's address.
         """
-        alone = not self._table.has_company
+        alone = not self._table.has_live_peer
         due = [key for key in list(self._seeds) if self._is_due(key, share, alone=alone)]
         inhabited = self._inhabited() if due else set()
         missing = []

@@ -376,7 +376,7 @@ class Memberlist:
             return
         if not core.timers.fire(core.now) or not core.leaving or self._over:
             return
-        if self._news.farewell_told or not self._table.has_company:
+        if self._news.leave_sent or not self._table.has_live_peer:
             self._finish(told=True)
 
     # --- inputs from the network -------------------------------------------------------------
@@ -542,7 +542,7 @@ class Memberlist:
         if self._core.leaving:
             return
         self._membership.leave()
-        if not self._table.has_company:
+        if not self._table.has_live_peer:
             self._finish(told=True)
             return
         at = self._core.now + timeout
@@ -564,7 +564,7 @@ class Memberlist:
         core = self._core
         core.leaving = False
         core.timers.cancel(self._leave_timer)
-        self._news.farewell_told = False
+        self._news.leave_sent = False
         self._membership.renew(self.node.meta, min(self.incarnation + 1, INCARNATION_MAX))
         if self._over:
             self._over = False
@@ -812,7 +812,7 @@ class Memberlist:
             self._news.send_plain(to, self._membership.own_message())
 
     def _leave_timed_out(self, _: object) -> None:
-        self._finish(told=self._news.farewell_told)
+        self._finish(told=self._news.leave_sent)
 
     def _finish(self, *, told: bool) -> None:
         """Complete the leave: stop all protocol activity, and emit `MemberlistLeft`."""

@@ -242,7 +242,7 @@ class MemberTable:
         return candidates[:k]
 
     @property
-    def has_company(self) -> bool:
+    def has_live_peer(self) -> bool:
         """Whether another member is alive or suspect."""
         alive = sum(count for (_, is_alive), count in self._kinds.items() if is_alive)
         if alive > (self.own.state is ALIVE):

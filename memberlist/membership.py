@@ -333,11 +333,11 @@ class Membership:
             self._news.send_alive(existing.address, other)
             # Ping the other address before sending it the existing record. The address may now
             # belong to a member of another cluster, which would accept the record.
-            self._ask(existing.name, other.address, partial(self._notify_double, existing, other))
+            self._ask(existing.name, other.address, partial(self._notify_claimant, existing, other))
         self._core.stats.reject("name-conflict")
         self._core.emit(NameConflict(existing, other))
 
-    def _notify_double(self, existing: Node, other: Node, answered: bool) -> None:
+    def _notify_claimant(self, existing: Node, other: Node, answered: bool) -> None:
         if answered:
             self._news.send_alive(other.address, existing)
 
@@ -374,7 +374,7 @@ class Membership:
             self._store(known.replaced(state=known.state, incarnation=claim.incarnation))
 
     def _begin_suspicion(
-        self, known: Node, claim: Suspect, probe: ProbeRecord | None, *, condemned: bool = False
+        self, known: Node, claim: Suspect, probe: ProbeRecord | None, *, shortened: bool = False
     ) -> None:
         config, now = self._core.config, self._core.now
         n = len(self._table)
@@ -387,8 +387,8 @@ class Membership:
             maximum=minimum * config.suspicion_timeout_max_mult,
             probe=probe,
         )
-        if condemned:
-            suspicion.condemn()
+        if shortened:
+            suspicion.shorten()
         node = known.replaced(state=SUSPECT, incarnation=claim.incarnation)
         self._store(node)
         if (older := self._running.get(node.name)) is not None:
@@ -505,7 +505,7 @@ class Membership:
         running = self._running.get(known.name)
         if running is None or verdict.incarnation > known.incarnation:
             accusation = Suspect(verdict.incarnation, verdict.node, verdict.sender)
-            self._begin_suspicion(known, accusation, None, condemned=True)
+            self._begin_suspicion(known, accusation, None, shortened=True)
             return False
         suspicion = running.suspicion
         if (
@@ -513,7 +513,7 @@ class Membership:
             >= REFUTATION_ROUNDS * self._core.config.gossip_interval
         ):
             return True
-        suspicion.condemn()
+        suspicion.shorten()
         self._core.timers.cancel(running.timer)
         running.timer = self._core.timers.arm(suspicion.deadline, self._expire, known.name)
         return False

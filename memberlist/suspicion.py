@@ -153,7 +153,7 @@ class Suspicion:
         self.confirmed_by.append(name)
         return True
 
-    def condemn(self) -> None:
+    def shorten(self) -> None:
         """Shorten the suspicion timeout to `minimum`, because a peer declared the member dead."""
         self.expected = 0
 

@@ -71,16 +71,16 @@ def test_a_removed_member_is_unknown() -> None:
     assert names(members) == ["c", "a"]
 
 
-def test_has_company_counts_other_alive_or_suspect_members() -> None:
+def test_has_live_peer_counts_other_alive_or_suspect_members() -> None:
     members = table("b", "c")
-    assert members.has_company
+    assert members.has_live_peer
     members.store(node("b", 1, DEAD), 1.0)
     members.store(node("c", 1, SUSPECT), 1.0)
-    assert members.has_company
+    assert members.has_live_peer
 
     members.store(node("c", 1, LEFT), 2.0)
 
-    assert not members.has_company
+    assert not members.has_live_peer
 
 
 # --- since when ------------------------------------------------------------------------------
