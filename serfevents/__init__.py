@@ -28,7 +28,7 @@ memberlist calls. Like Shoal's other state machines, `SerfEvents` follows these 
 
 `serfevents.serfevents` defines all inputs and read-only methods, and `serfevents.outputs` defines
 the outputs. Serf's features are implemented in `user_events`, `queries` (outgoing queries),
-`answers` (incoming queries), `membership`, `roster`, `keys`, `rotation` and `conflict`. These
+`incoming_queries`, `membership`, `member_table`, `keys`, `rotation` and `conflict`. These
 modules share the state in `core`. `serfevents.wire` encodes the messages. `serfevents.expressions`
 implements the regular expressions of tag filters. `serfevents.snapshots` implements the snapshot
 file, in which the caller saves the members and Lamport clocks from `Remember` effects.

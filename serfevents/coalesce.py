@@ -53,7 +53,7 @@ class Window:
             self._closes = now + self._period
             self._arm()
 
-    def shut(self) -> None:
+    def close(self) -> None:
         """Close the coalescing window and cancel its timer, without calling `flush`."""
         self._core.timers.cancel(self._timer)
         self._timer = None

@@ -18,13 +18,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from serfevents.answers import Answers
 from serfevents.core import Core
 from serfevents.errors import DecodeError, PayloadTooLarge, QueueFull
+from serfevents.incoming_queries import IncomingQueries
+from serfevents.member_table import MemberTable
 from serfevents.outputs import NameConflictDecided, NameConflictSeen, QueryFinished
 from serfevents.queries import INTERNAL_PREFIX, QUERY_VERSION, Collector, Queries
 from serfevents.records import Address
-from serfevents.roster import Roster
 from serfevents.wire.codec import (
     conflict_response_of,
     decode_conflict_response,
@@ -48,19 +48,19 @@ class NameConflicts(Collector):
     def __init__(
         self,
         core: Core,
-        roster: Roster,
+        table: MemberTable,
         queries: Queries,
-        answers: Answers,
+        incoming: IncomingQueries,
         lost: Callable[[], None],
     ) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._queries = queries
-        self._answers = answers
+        self._incoming = incoming
         self._lost = lost
         self._voting = False
         self._votes = self._ours = 0
-        answers.internal[CONFLICT] = self._answer
+        incoming.internal[CONFLICT] = self._answer
 
     def seen(self, name: str, other: Address) -> None:
         """Emit `NameConflictSeen` if the known member `name` was announced from another address.
@@ -69,7 +69,7 @@ class NameConflicts(Collector):
         No vote starts if voting is disabled, the configured protocol version does not support
         queries, this member is leaving, or a vote is in progress.
         """
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         if entry is None or entry.member.address == other:
             return
         core = self._core
@@ -108,7 +108,7 @@ class NameConflicts(Collector):
         if response.name != self._core.name:
             # A member that has no record of the name does not vote.
             return
-        own = self._roster.get(self._core.name)
+        own = self._table.get(self._core.name)
         assert own is not None
         self._votes += 1
         self._ours += response.address == own.member.address
@@ -133,6 +133,6 @@ class NameConflicts(Collector):
         name = query.payload.decode("utf-8", "surrogateescape")
         if name == self._core.name:
             return
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         response = None if entry is None else conflict_response_of(entry.member)
-        self._answers.respond_if_possible(number, encode_conflict_response(response))
+        self._incoming.respond_if_possible(number, encode_conflict_response(response))

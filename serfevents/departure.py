@@ -18,10 +18,10 @@ from enum import Enum
 from typing import Final
 
 from serfevents.core import Core
+from serfevents.member_table import MemberTable
 from serfevents.membership import Membership
 from serfevents.outputs import Kind, LeaveMembership, Left
 from serfevents.records import Leave
-from serfevents.roster import Roster
 from serfevents.timers import Timer
 
 #: In step 2, a leaving member waits at most `broadcast_timeout`, plus DRAIN_ROUNDS x
@@ -42,13 +42,13 @@ class _Step(Enum):
 class Departure:
     """Runs one graceful leave at a time."""
 
-    __slots__ = ("_awaited", "_core", "_finish", "_membership", "_roster", "_step", "_timer")
+    __slots__ = ("_awaited", "_core", "_finish", "_membership", "_step", "_table", "_timer")
 
     def __init__(
-        self, core: Core, roster: Roster, membership: Membership, finish: Callable[[], None]
+        self, core: Core, table: MemberTable, membership: Membership, finish: Callable[[], None]
     ) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._membership = membership
         self._finish = finish
         self._step = _Step.STAYING
@@ -89,7 +89,7 @@ class Departure:
         A leave normally waits until the local member's broadcasts have been gossiped. If no member
         remains to receive the broadcasts, this method ends that wait.
         """
-        if self._awaited and self._roster.active_count == 1:
+        if self._awaited and self._table.active_count == 1:
             self._leave_membership()
 
     def broadcast_finished(self, number: int) -> None:

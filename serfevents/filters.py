@@ -77,10 +77,10 @@ def compile_filters(filters: Iterable[bytes]) -> Matcher:
     def matches(name: str, tags: Mapping[str, str]) -> bool:
         total = 0
         for filter_ in compiled:
-            concerned, steps = filter_(name, tags)
+            selected, steps = filter_(name, tags)
             total += steps
             check_steps(total)
-            if not concerned:
+            if not selected:
                 return False
         return True
 

@@ -13,8 +13,8 @@ from math import inf
 from typing import Final
 
 from serfevents.core import Core
+from serfevents.member_table import MemberTable
 from serfevents.records import Recovered
-from serfevents.roster import Roster
 from serfevents.wire.messages import PushPull
 
 #: A first join within this many seconds of the start is a first contact, even if a peer was faster.
@@ -32,11 +32,11 @@ class Skip(Enum):
 class History:
     """Tracks since when this member has belonged to its cluster."""
 
-    def __init__(self, core: Core, roster: Roster, recovered: Recovered) -> None:
+    def __init__(self, core: Core, table: MemberTable, recovered: Recovered) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._recovered = {core.name, *(member.name for member in recovered.alive)}
-        # The known members as of the last join or exchange. The roster cannot serve, because
+        # The known members as of the last join or exchange. The member table cannot serve, because
         # memberlist reports a state's members before the state itself.
         self._known = self._recovered
         self.restart()
@@ -53,7 +53,7 @@ class History:
     def join_begun(self, *, retry: bool) -> None:
         now, is_first = self._core.now, self._joined_at == -inf
         self._is_first_join = self._is_new or (is_first and now < self._since + _STARTUP)
-        is_alone = self._is_new and len(self._roster) <= 1
+        is_alone = self._is_new and len(self._table) <= 1
         if is_first or not (retry or is_alone):  # A retry counts from the first attempt.
             self._joined_at = now
             if is_alone:
@@ -76,4 +76,4 @@ class History:
         return self._since, Skip.UNLESS_GOSSIPED if is_first else Skip.NO
 
     def _record_members(self) -> None:
-        self._known = self._recovered.union(self._roster.names)
+        self._known = self._recovered.union(self._table.names)

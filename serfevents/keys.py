@@ -14,13 +14,13 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from serfevents.answers import Answers
 from serfevents.core import Core
 from serfevents.errors import DecodeError
+from serfevents.incoming_queries import IncomingQueries
 from serfevents.keytext import encode_key
+from serfevents.member_table import MemberTable
 from serfevents.outputs import ChangeKeyring, KeyChange, KeysAnswered, QueryFinished
 from serfevents.queries import INTERNAL_PREFIX, Collector, Queries
-from serfevents.roster import Roster
 from serfevents.stats import count_name
 from serfevents.wire.codec import (
     decode_key_request,
@@ -52,25 +52,25 @@ class Keys:
     Args:
         core: The state that all components of `SerfEvents` share, such as the configuration, the
             counters and the output queue.
-        answers: The component that receives key queries and sends the responses.
+        incoming: The component that receives key queries and sends the responses.
         supply: A function that returns the encryption keys, primary key first. Pass None instead of
             a function if encryption is disabled.
     """
 
-    __slots__ = ("_answers", "_changes", "_core", "_supply")
+    __slots__ = ("_changes", "_core", "_incoming", "_supply")
 
     def __init__(
-        self, core: Core, answers: Answers, supply: Callable[[], Sequence[bytes]] | None
+        self, core: Core, incoming: IncomingQueries, supply: Callable[[], Sequence[bytes]] | None
     ) -> None:
         self._core = core
-        self._answers = answers
+        self._incoming = incoming
         self._supply = supply
         # Maps the number of each pending `ChangeKeyring` to the number of the query that requested
         # the change, oldest first.
         self._changes: OrderedDict[int, int] = OrderedDict()
-        answers.internal[LIST_KEYS] = self._list
+        incoming.internal[LIST_KEYS] = self._list
         for change in KeyChange:
-            answers.internal[change.value] = self._change
+            incoming.internal[change.value] = self._change
 
     @property
     def is_encrypted(self) -> bool:
@@ -123,7 +123,7 @@ class Keys:
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))
-        while count and self._answers.size_of(query, encode_key_response(response)) > limit:
+        while count and self._incoming.size_of(query, encode_key_response(response)) > limit:
             count -= 1
             remark = f"truncated key list response, showing first {count} of {len(keys)} keys"
             response = KeyResponse(
@@ -132,17 +132,17 @@ class Keys:
         return response
 
     def _respond(self, number: int, response: KeyResponse) -> None:
-        self._answers.respond_if_possible(number, encode_key_response(response))
+        self._incoming.respond_if_possible(number, encode_key_response(response))
 
 
 class KeyManager:
     """Sends the internal queries that list or change the gossip keyrings of all members."""
 
-    __slots__ = ("_core", "_queries", "_roster")
+    __slots__ = ("_core", "_queries", "_table")
 
-    def __init__(self, core: Core, roster: Roster, queries: Queries) -> None:
+    def __init__(self, core: Core, table: MemberTable, queries: Queries) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._queries = queries
 
     def ask(
@@ -160,7 +160,7 @@ class KeyManager:
         Raises:
             PayloadTooLarge, QueueFull: As in `Queries.ask`.
         """
-        members = self._roster.active_count
+        members = self._table.active_count
         operation = _Operation(name, members, then or self._core.emit)
         payload = encode_key_request(KeyRequest(key))
         return self._queries.ask(

@@ -10,8 +10,8 @@ Deviations from Serf:
 - A member is marked as left when memberlist reports a leave, even without a leave intent.
 - If a join intent and a leave intent have the same Lamport time, the join normally wins regardless
   of arrival order, so that members converge. However, a join intent does not restore a member that
-  is already marked as left. `roster.Entry.evidence` records whether a join, a leave or both were
-  seen at that Lamport time.
+  is already marked as left. `member_table.Entry.evidence` records whether a join, a leave or both
+  were seen at that Lamport time.
 - If a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes
   the member after a delay. Serf implements that delay by sleeping with its lock held.
 - If a peer's push/pull state has a later Lamport time for this member than this member's latest
@@ -34,10 +34,18 @@ from serfevents.coalesce import MemberChanges, Window
 from serfevents.core import Core, Source
 from serfevents.errors import DecodeError
 from serfevents.lamport import LTIME_MAX
+from serfevents.member_table import (
+    JOIN,
+    JOIN_AND_LEAVE,
+    LEAVE,
+    NO_INTENT,
+    Entry,
+    MemberTable,
+    is_active,
+)
 from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, NAME_SIZE_MAX, Member
 from serfevents.outputs import Change, Kind, MembersChanged, Reconnect
 from serfevents.records import Address, Alive, NotAlive, Recovered
-from serfevents.roster import HEARSAY, JOIN, JOIN_AND_LEAVE, LEAVE, Entry, Roster, is_active
 from serfevents.wire.codec import decode_join, decode_leave, encode_join, encode_leave
 from serfevents.wire.messages import JoinIntent, LeaveIntent, PushPull
 
@@ -69,7 +77,7 @@ class Membership:
     def __init__(
         self,
         core: Core,
-        roster: Roster,
+        table: MemberTable,
         recovered: Recovered,
         *,
         forget_after: Callable[[Member, float], float] | None,
@@ -77,7 +85,7 @@ class Membership:
     ) -> None:
         config = core.config
         self._core = core
-        self._roster = roster
+        self._table = table
         self._forget_after = forget_after
         # Called with the name of each member that failed or left, so that no query waits for it.
         self._gone = gone
@@ -98,14 +106,14 @@ class Membership:
         core.timers.arm(core.now + core.config.reap_interval, self._reap)
         if core.config.reconnect_interval:
             core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
-        for entry in list(self._roster):
+        for entry in list(self._table):
             if entry.prune_timer is not None:  # The end of the leave cancelled this timer.
                 entry.prune_timer = None
                 self._prune(entry)
 
     def stop(self) -> None:
         """End the current coalescing period early, and emit the buffered membership changes."""
-        self._window.shut()
+        self._window.close()
         self.flush()
 
     @property
@@ -120,25 +128,25 @@ class Membership:
 
         The member may be new, or may have returned after it failed or left.
         """
-        core, roster = self._core, self._roster
-        entry = roster.get(name)
+        core, table = self._core, self._table
+        entry = table.get(name)
         if entry is None:
-            if len(roster) >= core.config.members_max and not self._make_room():
+            if len(table) >= core.config.members_max and not self._make_room():
                 core.reject(address, "table-full", name)
                 return
-            entry = roster.add(name, address, meta, versions)
-            core.member_count = len(roster)
+            entry = table.add(name, address, meta, versions)
+            core.member_count = len(table)
             if (early := self._early.pop(name, None)) is not None:
                 entry.status_ltime, entry.evidence = early.ltime, early.evidence
                 if early.evidence == LEAVE:
-                    roster.set_status(entry, LEAVING)
+                    table.set_status(entry, LEAVING)
         else:
-            if is_active(entry) and not roster.update(entry, address, meta, versions):
+            if is_active(entry) and not table.update(entry, address, meta, versions):
                 # The member is known and unchanged. memberlist may report a member twice, for
                 # example the local member.
                 return
             self._returned(entry)
-            roster.update(entry, address, meta, versions)
+            table.update(entry, address, meta, versions)
         core.stats.member_join += 1
         core.remember(Alive(name, address))
         self._changed(Change.JOIN, entry.member)
@@ -148,19 +156,19 @@ class Membership:
         core = self._core
         if entry.status is FAILED and core.now - entry.gone_at < core.config.flap_timeout:
             core.stats.member_flap += 1
-        self._roster.set_status(entry, ALIVE)
+        self._table.set_status(entry, ALIVE)
         core.timers.cancel(entry.prune_timer)
         entry.prune_timer = None
 
     def updated(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
         """Handle a change of a member's metadata, address or versions."""
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         if entry is None:
             # The member was pruned locally while it was alive, so add it again.
             self.joined(name, address, meta, versions)
             return
         moved = entry.member.address != address
-        if not self._roster.update(entry, address, meta, versions):
+        if not self._table.update(entry, address, meta, versions):
             return
         core = self._core
         core.stats.member_update += 1
@@ -170,27 +178,27 @@ class Membership:
 
     def failed(self, name: str) -> None:
         """Mark a member that memberlist declared dead as failed, or as left if it was leaving."""
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         if entry is None or not is_active(entry):
             return
         if entry.status is LEAVING:
             self._depart(entry)
             return
         self._remember_gone(entry)
-        self._roster.set_status(entry, FAILED)
+        self._table.set_status(entry, FAILED)
         self._core.stats.member_failed += 1
         self._changed(Change.FAILED, entry.member)
 
     def left(self, name: str) -> None:
         """Mark a member as left when memberlist reports its leave, even without a leave intent."""
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         if entry is not None and entry.status is not LEFT:
             self._depart(entry)
 
     def _depart(self, entry: Entry) -> None:
         if entry.status is not FAILED:
             self._remember_gone(entry)
-        self._roster.set_status(entry, LEFT)
+        self._table.set_status(entry, LEFT)
         self._core.stats.member_left += 1
         self._changed(Change.LEAVE, entry.member)
 
@@ -249,7 +257,7 @@ class Membership:
 
         The intent either arrived by gossip or was derived from a peer's push/pull state.
         """
-        entry = self._roster.get(intent.node)
+        entry = self._table.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, evidence)
         if intent.ltime < entry.status_ltime:
@@ -261,14 +269,14 @@ class Membership:
         else:
             entry.status_ltime, entry.evidence = intent.ltime, evidence
         if entry.status is LEAVING and not self._is_self(entry):
-            self._roster.set_status(entry, ALIVE)
+            self._table.set_status(entry, ALIVE)
             self._core.timers.cancel(entry.prune_timer)
             entry.prune_timer = None
         return True
 
     def _apply_leave(self, intent: LeaveIntent) -> bool:
         """Apply a leave intent; return True if the intent is new and should be gossiped further."""
-        entry = self._roster.get(intent.node)
+        entry = self._table.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, LEAVE)
         if self._is_self(entry) and not self._core.leaving:
@@ -280,14 +288,14 @@ class Membership:
             return False
         if intent.ltime < entry.status_ltime:
             return False
-        if intent.ltime == entry.status_ltime and entry.evidence != HEARSAY:
+        if intent.ltime == entry.status_ltime and entry.evidence != NO_INTENT:
             entry.evidence |= LEAVE
             return False
         # Store the intent's time even if the status is unchanged. Otherwise every copy of the
         # intent would be treated as new, and forwarded forever.
         entry.status_ltime, entry.evidence = intent.ltime, LEAVE
         if entry.status is ALIVE:
-            self._roster.set_status(entry, LEAVING)
+            self._table.set_status(entry, LEAVING)
         elif entry.status is FAILED:
             self._depart(entry)
         if intent.prune and not self._is_self(entry):
@@ -362,7 +370,7 @@ class Membership:
         self._apply_leave(intent)
         return core.broadcast(_INTENT, encode_leave(intent), _key(name))
 
-    def come_back(self) -> None:
+    def rejoin(self) -> None:
         """Announce that this member has rejoined after a leave."""
         own = self._own()
         if own.status is LEFT:
@@ -379,13 +387,11 @@ class Membership:
     def describe(self, state: PushPull) -> None:
         """Write the members' statuses and their Lamport times into the push/pull `state`. O(n)."""
         state.ltime = self._core.clock.time
-        state.status_ltimes = {entry.member.name: entry.status_ltime for entry in self._roster}
-        state.left = tuple(self._roster.left)
-        state.leaving = tuple(
-            entry.member.name for entry in self._roster if entry.status is LEAVING
-        )
+        state.status_ltimes = {entry.member.name: entry.status_ltime for entry in self._table}
+        state.left = tuple(self._table.left)
+        state.leaving = tuple(entry.member.name for entry in self._table if entry.status is LEAVING)
         state.staying = tuple(
-            entry.member.name for entry in self._roster if entry.evidence == JOIN_AND_LEAVE
+            entry.member.name for entry in self._table if entry.evidence == JOIN_AND_LEAVE
         )
 
     def merge(self, state: PushPull, source: Source) -> None:
@@ -413,22 +419,22 @@ class Membership:
                 self._apply_leave(LeaveIntent(ltimes.get(name, 0), name))
         staying = dict.fromkeys(state.staying, JOIN_AND_LEAVE)
         for name, ltime in ltimes.items():
-            evidence = staying.get(name, HEARSAY)
-            if name not in gone and not self._merge_here(name, ltime, evidence, source):
+            evidence = staying.get(name, NO_INTENT)
+            if name not in gone and not self._merge_present(name, ltime, evidence, source):
                 return
 
     def prune_snapshot(self, *, is_own_join: bool) -> None:
         """After a state exchange, record the members that departed while this one was stopped."""
-        core, roster = self._core, self._roster
-        if not self._recovered or roster.active_count <= 1:
+        core, table = self._core, self._table
+        if not self._recovered or table.active_count <= 1:
             return
-        absent = [name for name in self._recovered if roster.get(name) is None]
+        absent = [name for name in self._recovered if table.get(name) is None]
         if is_own_join or len(absent) < len(self._recovered) or core.now >= self._rejoin_until:
             self._recovered = []
             for name in absent:
                 core.remember(NotAlive(name))
 
-    def _merge_here(self, name: str, ltime: int, evidence: int, source: Source) -> bool:
+    def _merge_present(self, name: str, ltime: int, evidence: int, source: Source) -> bool:
         """Merge the push/pull record of the member `name`, which the peer does not list as left.
 
         Return False, and apply nothing, if `ltime` is too far ahead of the local Lamport clock.
@@ -454,7 +460,7 @@ class Membership:
         to at least `ltime`. Return False, and apply nothing, if `ltime` is too far ahead of the
         local Lamport clock.
         """
-        entry = self._roster.get(name)
+        entry = self._table.get(name)
         if entry is not None and entry.status is LEFT:
             # Deviation: Serf increments the Lamport time in every exchange, even if the member is
             # already marked as left.
@@ -472,14 +478,14 @@ class Membership:
 
     def _reap(self, _: object) -> None:
         """Remove the failed members, left members and stored intents whose timeouts expired."""
-        core, roster = self._core, self._roster
+        core, table = self._core, self._table
         config = core.config
         core.timers.arm(core.now + config.reap_interval, self._reap)
-        lists = (roster.failed, config.reconnect_timeout), (roster.left, config.tombstone_timeout)
+        lists = (table.failed, config.reconnect_timeout), (table.left, config.tombstone_timeout)
         expired = []
         for names, timeout in lists:
             for name in names:
-                entry = roster.get(name)
+                entry = table.get(name)
                 assert entry is not None
                 if self._is_self(entry):
                     continue
@@ -501,20 +507,20 @@ class Membership:
         is the number of failed members divided by the number of alive or leaving members. Nothing
         is emitted while this member is leaving.
         """
-        core, failed = self._core, self._roster.failed
+        core, failed = self._core, self._table.failed
         core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
         if not failed or core.leaving:
             return
-        if core.rng.random() * max(1, self._roster.active_count) > len(failed):
+        if core.rng.random() * max(1, self._table.active_count) > len(failed):
             return
-        entry = self._roster.get(core.rng.choice(list(failed)))
+        entry = self._table.get(core.rng.choice(list(failed)))
         assert entry is not None
         core.emit(Reconnect(entry.member.name, entry.member.address))
 
     def _make_room(self) -> bool:
         """Evict one other member that has failed or left; return whether a member was evicted."""
-        for name in chain(self._roster.failed, self._roster.left):
-            entry = self._roster.get(name)
+        for name in chain(self._table.failed, self._table.left):
+            entry = self._table.get(name)
             assert entry is not None
             if not self._is_self(entry):
                 self._erase([entry])
@@ -529,8 +535,8 @@ class Membership:
                 self._remember_gone(entry)
             core.timers.cancel(entry.prune_timer)
             entry.prune_timer = None
-            self._roster.remove(entry)
-        core.member_count = len(self._roster)
+            self._table.remove(entry)
+        core.member_count = len(self._table)
         core.stats.member_reap += len(entries)
         members = [entry.member for entry in entries]
         if self._coalesced:
@@ -555,7 +561,7 @@ class Membership:
             self.stop()
 
     def _own(self) -> Entry:
-        entry = self._roster.get(self._core.name)
+        entry = self._table.get(self._core.name)
         assert entry is not None
         return entry
 

@@ -5,7 +5,7 @@ are keyed by Lamport time and ID, because two queries may have the same Lamport 
 finishes at its timeout, or earlier once all remaining expected members have sent the requested
 responses and acknowledgements. A member that fails or leaves is no longer expected. If the query
 selects no members, or all selected members fail or leave, the query stays open until its timeout.
-Incoming queries are handled in answers.py.
+Incoming queries are handled in incoming_queries.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
@@ -23,10 +23,10 @@ from serfevents.core import Core, Source
 from serfevents.direct import DirectClock
 from serfevents.errors import InvalidExpression, PayloadTooLarge, QueueFull
 from serfevents.filters import compile_filters
+from serfevents.member_table import MemberTable
 from serfevents.members import Member
 from serfevents.outputs import Kind, QueryAcknowledged, QueryAnswered, QueryFinished
 from serfevents.records import Address
-from serfevents.roster import Roster
 from serfevents.tags import check_tags
 from serfevents.timers import Timer
 from serfevents.wire.codec import decode_query_response, encode_query
@@ -47,7 +47,7 @@ ID_BITS: Final = 31
 _UNEXPECTED_MAX: Final = 64
 #: The number of finished queries that are remembered, to distinguish a late response from an
 #: invalid response.
-_OVER_MAX: Final = 1024
+_FINISHED_MAX: Final = 1024
 
 _QUERY: Final = Kind.QUERY
 
@@ -151,7 +151,7 @@ class _Open:
         self.expected = dict.fromkeys(names)
         self.missing = len(names) * (self.wants_ack + self.wants_response)
 
-    def give_up(self, name: str) -> None:
+    def stop_expecting(self, name: str) -> None:
         """Stop waiting for a member that has failed or left."""
         del self.expected[name]
         self.missing -= self.wants_ack and name not in self.acks
@@ -161,24 +161,24 @@ class _Open:
 class Queries:
     """Sends this member's queries, and collects the responses."""
 
-    __slots__ = ("_address", "_core", "_direct", "_open", "_over", "_process", "_roster")
+    __slots__ = ("_address", "_core", "_direct", "_finished", "_open", "_process", "_table")
 
     def __init__(
         self,
         core: Core,
-        roster: Roster,
+        table: MemberTable,
         address: Address,
         take: Callable[[Query], None],
         announce: Callable[[int], None],
     ) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._address = address
         # Processes a local query in the same way as a received query.
         self._process = take
         self._direct = DirectClock(core, announce)
         self._open: dict[tuple[int, int], _Open] = {}
-        self._over: deque[tuple[int, int]] = deque(maxlen=_OVER_MAX)
+        self._finished: deque[tuple[int, int]] = deque(maxlen=_FINISHED_MAX)
 
     @property
     def open_count(self) -> int:
@@ -189,7 +189,7 @@ class Queries:
     def default_timeout(self) -> float:
         """The time in seconds for which a query accepts responses if no timeout is given."""
         config = self._core.config
-        members = self._roster.active_count
+        members = self._table.active_count
         return default_query_timeout(members, config.gossip_interval, config.query_timeout_mult)
 
     def ask(
@@ -231,12 +231,12 @@ class Queries:
             raise PayloadTooLarge("query", size, config.query_size_limit)
         if len(self._open) >= config.open_queries_max:
             raise QueueFull("open queries", config.open_queries_max)
-        concerned = self._concerned(filters)
+        selected = self._selected(filters)
         if broadcast:
             core.require_room(_QUERY)
-        elif len(concerned) > config.direct_query_max:
+        elif len(selected) > config.direct_query_max:
             raise ValueError(
-                f"a direct query cannot address {len(concerned)} members, because "
+                f"a direct query cannot address {len(selected)} members, because "
                 f"direct_query_max is {config.direct_query_max}: broadcast the query instead"
             )
         query.id = core.rng.getrandbits(ID_BITS)
@@ -246,34 +246,34 @@ class Queries:
             core.query_clock.increment()
         else:
             self._direct.used()
-        return self._send(query, concerned, broadcast, collector or _Reporter(core))
+        return self._send(query, selected, broadcast, collector or _Reporter(core))
 
     def _send(
-        self, query: Query, concerned: dict[str, Address], broadcast: bool, collector: Collector
+        self, query: Query, selected: dict[str, Address], broadcast: bool, collector: Collector
     ) -> int:
         core = self._core
         opened = _Open(core.next_number(), query, collector)
-        opened.expect([n for n in concerned if collector.expects_self or n != core.name])
+        opened.expect([n for n in selected if collector.expects_self or n != core.name])
         self._open[query.ltime, query.id] = opened
         opened.timer = core.timers.arm(core.now + query.timeout, self._expire, opened)
         message = encode_query(query)
         if broadcast:
             opened.broadcast = core.originate(_QUERY, message, query.ltime)
         else:
-            for name, address in concerned.items():
+            for name, address in selected.items():
                 if name != core.name:
                     core.reply(address, name, message)
         self._process(query)
         return opened.number
 
-    def _concerned(self, filters: tuple[bytes, ...]) -> dict[str, Address]:
+    def _selected(self, filters: tuple[bytes, ...]) -> dict[str, Address]:
         """Return the addresses, by name, of the alive or leaving members that match `filters`.
 
         Complexity: O(members).
         """
         matches = compile_filters(filters)
 
-        def is_concerned(member: Member) -> bool:
+        def is_selected(member: Member) -> bool:
             try:
                 return matches(member.name, member.tags)
             except InvalidExpression:
@@ -283,8 +283,8 @@ class Queries:
 
         return {
             entry.member.name: entry.member.address
-            for entry in self._roster.active
-            if is_concerned(entry.member)
+            for entry in self._table.active
+            if is_selected(entry.member)
         }
 
     # --- responses ---------------------------------------------------------------------------
@@ -303,7 +303,7 @@ class Queries:
         key = response.ltime, response.id
         opened = self._open.get(key)
         if opened is None:
-            if key in self._over:
+            if key in self._finished:
                 core.stats.query_late += 1
             else:
                 core.reject(
@@ -374,7 +374,7 @@ class Queries:
         """
         for opened in list(self._open.values()):
             if name in opened.expected:
-                opened.give_up(name)
+                opened.stop_expecting(name)
                 self._finish_if_complete(opened)
 
     def _finish_if_complete(self, opened: _Open) -> None:
@@ -393,7 +393,7 @@ class Queries:
             # and finished all queries.
             return
         self._core.timers.cancel(opened.timer)
-        self._over.append(key)
+        self._finished.append(key)
         if opened.broadcast in self._core.waiting:
             self._core.finished_queries[opened.broadcast] = None
         opened.collector.finished(

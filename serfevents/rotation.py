@@ -21,6 +21,7 @@ from serfevents.core import Core
 from serfevents.errors import PayloadTooLarge, QueueFull, RotationRunning
 from serfevents.keys import LIST_KEYS, KeyManager
 from serfevents.keytext import decode_key, encode_key
+from serfevents.member_table import MemberTable
 from serfevents.outputs import (
     KeyChange,
     KeysAnswered,
@@ -29,7 +30,6 @@ from serfevents.outputs import (
     RotationStopped,
     Stage,
 )
-from serfevents.roster import Roster
 
 #: The key sizes in bytes, for AES-128, AES-192 and AES-256.
 KEY_SIZES: Final = (16, 24, 32)
@@ -41,11 +41,11 @@ NAMES_SHOWN: Final = 5
 class KeyRotation:
     """Runs rotations of the gossip encryption key, at most one at a time."""
 
-    __slots__ = ("_core", "_manager", "_roster", "_rotation")
+    __slots__ = ("_core", "_manager", "_rotation", "_table")
 
-    def __init__(self, core: Core, roster: Roster, manager: KeyManager) -> None:
+    def __init__(self, core: Core, table: MemberTable, manager: KeyManager) -> None:
         self._core = core
-        self._roster = roster
+        self._table = table
         self._manager = manager
         self._rotation: Rotation | None = None
 
@@ -125,13 +125,13 @@ class KeyRotation:
         """
         if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
             return ""
-        if failed := sorted(self._roster.failed):
+        if failed := sorted(self._table.failed):
             names = ", ".join(failed[:NAMES_SHOWN]) + ", ..." * (len(failed) > NAMES_SHOWN)
             return (
                 f"failed members would be locked out: {names}; wait until those members are "
                 "back, or remove them with force_leave"
             )
-        if self._roster.active_count > result.responses:
+        if self._table.active_count > result.responses:
             return "a member joined during the rotation; run the rotation again"
         return ""
 

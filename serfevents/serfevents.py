@@ -2,7 +2,7 @@
 
 This module contains the state machine's public methods, which validate their arguments and delegate
 to other modules. The main protocol rules are in user_events.py, queries.py (outgoing queries),
-answers.py (incoming queries), membership.py (statuses and intents), keys.py (encryption keys) and
+incoming_queries.py, membership.py (statuses and intents), keys.py (encryption keys) and
 conflict.py (name conflicts). The state machine does not depend on memberlist: the caller passes
 memberlist's events to the state machine, and calls memberlist as the state machine's outputs
 request.
@@ -18,7 +18,6 @@ from warnings import warn
 
 from attrs import asdict
 
-from serfevents.answers import Answers
 from serfevents.arguments import (
     JUMP_MIN,
     TIME_MAX,
@@ -43,7 +42,9 @@ from serfevents.departure import Departure
 from serfevents.errors import DecodeError, NotRunning, SerfEventsError, UnsupportedVersion
 from serfevents.filters import encode_filters
 from serfevents.history import History
+from serfevents.incoming_queries import IncomingQueries
 from serfevents.keys import LIST_KEYS, KeyManager, Keys
+from serfevents.member_table import MemberTable, is_active
 from serfevents.members import ALIVE, Member
 from serfevents.membership import Membership
 from serfevents.outputs import (
@@ -65,7 +66,6 @@ from serfevents.queries import (
 )
 from serfevents.recent import RecentPayloads
 from serfevents.records import Address, Alive, Recovered
-from serfevents.roster import Roster, is_active
 from serfevents.rotation import KeyRotation, check_key, check_rotation
 from serfevents.stats import Stats
 from serfevents.tags import encode_tags
@@ -173,8 +173,8 @@ class SerfEvents:
         self._core = Core(name, config, own_stream(rng, name), now, recovered)
         self._wire(keys, forget_after, recovered)
         self._recent = RecentPayloads(config.recent_payloads_max)
-        self._over = self._shut_down = False
-        self._history = History(self._core, self._roster, recovered)
+        self._stopped = self._shut_down = False
+        self._history = History(self._core, self._table, recovered)
         self._joins = 0
         self._alone_until = now  # when this member last gained a first peer
         self._membership.joined(name, self._address, self._meta, versions)
@@ -191,30 +191,30 @@ class SerfEvents:
         recovered: Recovered,
     ) -> None:
         """Create the objects that implement the protocol, and register the message handlers."""
-        core, roster = self._core, Roster()
-        self._roster = roster
-        self._answers = Answers(core, roster, _after(recovered.query_clock))
+        core, table = self._core, MemberTable()
+        self._table = table
+        self._incoming = IncomingQueries(core, table, _after(recovered.query_clock))
         self._queries = Queries(
-            core, roster, self._address, self._answers.take_own, self._answers.announce
+            core, table, self._address, self._incoming.take_own, self._incoming.announce
         )
-        self._answers.queries = self._queries
+        self._incoming.queries = self._queries
         self._membership = Membership(
-            core, roster, recovered, forget_after=forget_after, gone=self._queries.member_gone
+            core, table, recovered, forget_after=forget_after, gone=self._queries.member_gone
         )
-        self._departure = Departure(core, roster, self._membership, self._finish)
+        self._departure = Departure(core, table, self._membership, self._finish)
         self._events = UserEvents(core, _after(recovered.event_clock))
-        self._keys = Keys(core, self._answers, keys)
-        self._manager = KeyManager(core, roster, self._queries)
-        self._rotation = KeyRotation(core, roster, self._manager)
-        self._conflicts = NameConflicts(core, roster, self._queries, self._answers, self._stop)
-        self._answers.internal[PING.removeprefix(INTERNAL_PREFIX)] = _answer_nothing
+        self._keys = Keys(core, self._incoming, keys)
+        self._manager = KeyManager(core, table, self._queries)
+        self._rotation = KeyRotation(core, table, self._manager)
+        self._conflicts = NameConflicts(core, table, self._queries, self._incoming, self._stop)
+        self._incoming.internal[PING.removeprefix(INTERNAL_PREFIX)] = _answer_nothing
         self._handlers: dict[int, Callable[[bytes, str | Address | None], bool]] = {
             MessageType.USER_EVENT.value: self._events.receive,
-            MessageType.QUERY.value: self._answers.receive,
+            MessageType.QUERY.value: self._incoming.receive,
             MessageType.QUERY_RESPONSE.value: self._queries.receive,
             MessageType.JOIN.value: self._membership.receive_join,
             MessageType.LEAVE.value: self._membership.receive_leave,
-            MessageType.RELAY.value: self._answers.relay,
+            MessageType.RELAY.value: self._incoming.relay,
         }
 
     def _offer_rejoin(self, recovered: Recovered) -> None:
@@ -255,7 +255,7 @@ class SerfEvents:
     @property
     def own(self) -> Member:
         """This member's record."""
-        entry = self._roster.get(self._core.name)
+        entry = self._table.get(self._core.name)
         assert entry is not None
         return entry.member
 
@@ -267,16 +267,16 @@ class SerfEvents:
 
         Complexity: O(n).
         """
-        return tuple(entry.member for entry in self._roster)
+        return tuple(entry.member for entry in self._table)
 
     @property
     def alive_members(self) -> tuple[Member, ...]:
         """Those of `members` whose status is `ALIVE`. Departed members add no cost."""
-        return tuple(entry.member for entry in self._roster.active if entry.member.status is ALIVE)
+        return tuple(entry.member for entry in self._table.active if entry.member.status is ALIVE)
 
     def member(self, name: str) -> Member | None:
         """Return the member called `name`, whatever its status, or None if it is unknown. O(1)."""
-        entry = self._roster.get(check_text(name, "name"))
+        entry = self._table.get(check_text(name, "name"))
         return None if entry is None else entry.member
 
     def state(self, join: bool = False, *, at: float | None = None) -> bytes:  # noqa: ARG002
@@ -304,11 +304,11 @@ class SerfEvents:
 
         Each value has the same key as in the output of `serf info`.
         """
-        core, roster = self._core, self._roster
+        core, table = self._core, self._table
         values = {
-            "members": len(roster),
-            "failed": len(roster.failed),
-            "left": len(roster.left),
+            "members": len(table),
+            "failed": len(table.failed),
+            "left": len(table.left),
             "member_time": core.clock.time,
             "event_time": core.event_clock.time,
             "query_time": core.query_clock.time,
@@ -357,7 +357,7 @@ class SerfEvents:
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
         numbers = events.expired | queries.expired
         alone_until = self._alone_until
-        if self._roster.active_count <= 1:
+        if self._table.active_count <= 1:
             alone_until = core.now
             numbers |= core.finished_queries
             kept = min(EVENTS_KEPT_ALONE, core.depth_max - 1)
@@ -381,7 +381,7 @@ class SerfEvents:
         While this property is true, network input is ignored, and methods such as `fire` raise
         `NotRunning`.
         """
-        return self._over
+        return self._stopped
 
     # --- outputs and time --------------------------------------------------------------------
 
@@ -400,13 +400,13 @@ class SerfEvents:
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`. However late the call is, each fires only once."""
         self._advance(now)
-        if self._over:
+        if self._stopped:
             return
         core = self._core
         # A timer that a callback re-arms is due later, unless its period is 0.
         while (due := core.timers.pop_due(core.now)) is not None:
             due[0](due[1])
-            self._answers.direct.expire(core.now)
+            self._incoming.direct.expire(core.now)
 
     # --- inputs from the network -------------------------------------------------------------
 
@@ -420,7 +420,7 @@ class SerfEvents:
         core = self._core
         if type(now) is not float or not now <= core.now:
             self._advance(now)
-        if self._over:
+        if self._stopped:
             return
         stats = core.stats
         stats.messages_received += 1
@@ -449,7 +449,7 @@ class SerfEvents:
         """
         check_bytes(state, "state")
         self._advance(now)
-        if self._over:
+        if self._stopped:
             return
         core = self._core
         config = core.config
@@ -488,7 +488,7 @@ class SerfEvents:
         """
         check_record(name, meta, versions)
         if self._enter(now):
-            if self._roster.active_count <= 1:
+            if self._table.active_count <= 1:
                 self._alone_until = self._core.now
             self._membership.joined(name, address, meta, versions)
 
@@ -502,7 +502,7 @@ class SerfEvents:
 
     def member_failed(self, name: str, now: float) -> None:
         """Handle memberlist's report that a member was declared dead."""
-        if not self._over:
+        if not self._stopped:
             check_text(name, "name")
         if self._enter(now) and name != self._core.name:
             self._membership.failed(name)
@@ -510,7 +510,7 @@ class SerfEvents:
 
     def member_left(self, name: str, now: float) -> None:
         """Handle memberlist's report that a member left gracefully."""
-        if not self._over:
+        if not self._stopped:
             check_text(name, "name")
         if self._enter(now) and name != self._core.name:
             self._membership.left(name)
@@ -611,7 +611,7 @@ class SerfEvents:
         check_bytes(payload, "payload")
 
         def fire() -> int:
-            if self._roster.active_count > 1 or self._joins:
+            if self._table.active_count > 1 or self._joins:
                 self._core.require_window(Kind.EVENT)
             return self._events.fire(name, payload, coalesce=coalesce)
 
@@ -667,7 +667,7 @@ class SerfEvents:
         self._require_queries()
 
         def ask() -> int:
-            if broadcast and self._roster.active_count > 1:
+            if broadcast and self._table.active_count > 1:
                 self._core.require_window(Kind.QUERY)
             return self._queries.ask(
                 name,
@@ -697,8 +697,8 @@ class SerfEvents:
         """
         self._require_running()
         check_bytes(payload, "payload")
-        number = self._answers.number_of(query) if isinstance(query, QueryReceived) else query
-        self._at(now, lambda: self._answers.respond(number, payload))
+        number = self._incoming.number_of(query) if isinstance(query, QueryReceived) else query
+        self._at(now, lambda: self._incoming.respond(number, payload))
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
         """Replace this member's tags.
@@ -735,15 +735,15 @@ class SerfEvents:
             raise ValueError("this member has not left: call `rejoin` only after `leave`")
         self._advance(now)
         self._departure.cancel()
-        if self._over:
-            self._over = False
+        if self._stopped:
+            self._stopped = False
             self._membership.start()
             self._history.restart()
-        for entry in self._roster:
+        for entry in self._table:
             # After a leave the snapshot lists no members, so write the members again.
             if is_active(entry) and entry.member.name != core.name:
                 core.remember(Alive(entry.member.name, entry.member.address))
-        self._membership.come_back()
+        self._membership.rejoin()
 
     def shutdown(self, now: float) -> None:
         """Stop immediately, without leaving.
@@ -830,12 +830,12 @@ class SerfEvents:
         """Assert the invariants; for tests and simulations. O(n)."""
         self._core.timers.check_invariants()
         self._core.check_invariants()
-        self._roster.check_invariants()
+        self._table.check_invariants()
         self._events.buffer.check_invariants()
-        self._answers.check_invariants()
+        self._incoming.check_invariants()
         self._queries.check_invariants()
-        assert self._core.member_count == len(self._roster)
-        assert not self._over or self.next_timeout() is None
+        assert self._core.member_count == len(self._table)
+        assert not self._stopped or self.next_timeout() is None
 
     def dump(self) -> dict[str, Any]:
         """Return the state machine's state as JSON-compatible values, for a bug report. O(n)."""
@@ -844,17 +844,17 @@ class SerfEvents:
             "name": core.name,
             "now": core.now,
             "leaving": core.leaving,
-            "over": self._over,
+            "over": self._stopped,
             "next_timeout": self.next_timeout(),
             "timers": len(core.timers),
             "statistics": self.statistics(),
             "event_buffer_size": self._events.buffer.size,
             "event_ltime_min": self._events.buffer.ltime_min,
             "queries_open": self._queries.open_count,
-            "queries_pending": self._answers.pending_count,
+            "queries_pending": self._incoming.pending_count,
             "early_intents": self._membership.early_count,
             "rotation": repr(self._rotation.running),
-            "members": self._roster.dump(),
+            "members": self._table.dump(),
             "stats": asdict(core.stats),
         }
 
@@ -871,7 +871,7 @@ class SerfEvents:
     def _enter(self, now: float) -> bool:
         """Advance the clock to `now`; return False if the state machine has stopped."""
         self._advance(now)
-        return not self._over
+        return not self._stopped
 
     def _at(self, now: float, act: Callable[[], _T]) -> _T:
         """Advance the clock to `now` and call `act`; return the result of `act`.
@@ -887,11 +887,11 @@ class SerfEvents:
             raise
 
     def _require_running(self) -> None:
-        if self._over:
+        if self._stopped:
             raise NotRunning("this member has left or was shut down")
 
     def _require_staying(self) -> None:
-        if self._over or self._core.leaving:
+        if self._stopped or self._core.leaving:
             raise NotRunning("this member has left, or is leaving")
 
     def _require_queries(self) -> None:
@@ -904,12 +904,12 @@ class SerfEvents:
 
     def _finish(self) -> None:
         """Stop all protocol activity; queued outputs can still be polled."""
-        self._over = True
+        self._stopped = True
         self._joins = 0
         self._history.join_ended()
         self._rotation.stop()
         self._queries.stop()
-        self._answers.stop()
+        self._incoming.stop()
         self._events.stop()
         self._membership.stop()
         self._core.remember_clocks()

@@ -416,7 +416,7 @@ class UserEvents:
 
     def stop(self) -> None:
         """End the current coalescing period early, and emit the coalesced user events."""
-        self._window.shut()
+        self._window.close()
         self.flush()
 
     def _is_plausible(self, event: UserEvent, source: Source) -> bool:

@@ -106,7 +106,7 @@ def test_a_window_that_is_shut_does_not_flush() -> None:
     window = Window(core, 3.0, 1.0, lambda: flushes.append(core.now))
     window.extend()
 
-    window.shut()
+    window.close()
 
     assert fired(window, core, flushes, 9.0) == []
     window.extend()

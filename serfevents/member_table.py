@@ -16,8 +16,8 @@ from serfevents.records import Address
 from serfevents.tags import decode_tags
 from serfevents.timers import Timer
 
-#: The number of random picks that `Roster.sample` makes per requested member before it falls back
-#: to a scan of all members.
+#: The number of random picks that `MemberTable.sample` makes per requested member before it falls
+#: back to a scan of all members.
 _TRIES: Final = 3
 
 
@@ -25,7 +25,7 @@ _TRIES: Final = 3
 # the Lamport time is known only from a peer's push/pull state. The flags are plain integers for
 # speed. A join takes precedence over a leave with the same time, because the member that joined
 # ignores such a leave and does not refute it.
-HEARSAY: Final = 0
+NO_INTENT: Final = 0
 LEAVE: Final = 1
 JOIN: Final = 2
 JOIN_AND_LEAVE: Final = JOIN | LEAVE
@@ -46,15 +46,15 @@ class Entry:
     """The local record of one member.
 
     Attributes:
-        member: The immutable `Member` that the application sees. Only `Roster.set_status` may
+        member: The immutable `Member` that the application sees. Only `MemberTable.set_status` may
             change the member's status.
         meta: The member's encoded tags.
         status_ltime: The Lamport time of the newest join or leave intent about the member.
         evidence: The kinds of intent that are known with the Lamport time `status_ltime`, as bit
-            flags: `JOIN`, `LEAVE` or both. `HEARSAY` (0) means that no such intent is known.
+            flags: `JOIN`, `LEAVE` or both. `NO_INTENT` (0) means that no such intent is known.
             In that case, `status_ltime` is still 0 or was copied from a peer's push/pull state.
         gone_at: When the member failed or left, in seconds on the caller's clock.
-        index: The entry's position in the list from which `Roster.sample` picks members.
+        index: The entry's position in the list from which `MemberTable.sample` picks members.
         prune_timer: The timer that removes the member from the member table after a forced leave
             with `prune`, or None.
     """
@@ -65,7 +65,7 @@ class Entry:
         self.member = member
         self.meta = meta
         self.status_ltime = 0
-        self.evidence = HEARSAY
+        self.evidence = NO_INTENT
         self.gone_at = 0.0
         self.index = index
         self.prune_timer: Timer | None = None
@@ -75,7 +75,7 @@ class Entry:
         return self.member.status
 
 
-class Roster:
+class MemberTable:
     """The table of all known members, including the local member and failed or left members.
 
     Attributes:

@@ -23,11 +23,11 @@ from serfevents.core import Core, Source
 from serfevents.direct import DirectBuffer
 from serfevents.errors import DecodeError, InvalidExpression, PayloadTooLarge, UnknownQuery
 from serfevents.filters import compile_filters
+from serfevents.member_table import Entry, MemberTable
 from serfevents.members import ALIVE, NAME_SIZE_MAX
 from serfevents.outputs import Kind, QueryReceived
 from serfevents.queries import INTERNAL_PREFIX, PING, Queries
 from serfevents.records import Address
-from serfevents.roster import Entry, Roster
 from serfevents.stats import count_name
 from serfevents.wire.codec import (
     decode_query,
@@ -138,7 +138,7 @@ class _Pending:
         self.deadline = deadline
 
 
-class Answers:
+class IncomingQueries:
     """Processes incoming queries, and sends the responses.
 
     Attributes:
@@ -154,17 +154,17 @@ class Answers:
         "_core",
         "_pending",
         "_restarted_at",
-        "_roster",
+        "_table",
         "buffer",
         "direct",
         "internal",
         "queries",
     )
 
-    def __init__(self, core: Core, roster: Roster, ltime_min: int) -> None:
+    def __init__(self, core: Core, table: MemberTable, ltime_min: int) -> None:
         config = core.config
         self._core = core
-        self._roster = roster
+        self._table = table
         self.buffer = QueryBuffer(config.query_buffer, config.query_ids_max, ltime_min)
         self.direct = DirectBuffer(config.query_ids_max)
         self._restarted_at = ltime_min
@@ -255,11 +255,11 @@ class Answers:
         count_name(core.stats.query_names, query.name, core.config.counted_names_max)
         core.stats.queries += 1
         try:
-            concerned = compile_filters(query.filters)(core.name, self._own().member.tags)
+            selected = compile_filters(query.filters)(core.name, self._own().member.tags)
         except (DecodeError, InvalidExpression) as error:
             core.reject(source, "bad-filter", str(error))
             return
-        if not concerned:
+        if not selected:
             return
         if query.flags & FLAG_ACK:
             self._send(query, self._encode(query, FLAG_ACK, b""))
@@ -379,7 +379,7 @@ class Answers:
         # Relay only if there are enough members, and only to an originator that is a member.
         # Otherwise one query with a forged address could cause up to 255 responses to that address.
         asker = self._find(query.source, query.address)
-        if asker is not None and 0 < query.relay_factor < len(self._roster):
+        if asker is not None and 0 < query.relay_factor < len(self._table):
             wrapped = encode_relay(Relay(query.address, query.source, message))
             for helper in self._helpers(query):
                 core.reply(helper.member.address, helper.member.name, wrapped)
@@ -398,10 +398,10 @@ class Answers:
             able = member.status is ALIVE and member.versions[1:2] >= bytes([RELAY_PROTOCOL])
             return able and member.name not in (own, asker)
 
-        helpers = self._roster.sample(query.relay_factor, self._core.rng, is_helper)
+        helpers = self._table.sample(query.relay_factor, self._core.rng, is_helper)
         if helpers:
             return helpers
-        entry = self._roster.get(asker)
+        entry = self._table.get(asker)
         return [entry] if entry is not None and entry.status is ALIVE else []
 
     # --- responses of other members ----------------------------------------------------------
@@ -461,11 +461,11 @@ class Answers:
 
         If `name` is not empty, the member must also have that name.
         """
-        entry = self._roster.get(name) if name else self._roster.at(address)
+        entry = self._table.get(name) if name else self._table.at(address)
         return entry if entry is not None and entry.member.address == address else None
 
     def _own(self) -> Entry:
-        entry = self._roster.get(self._core.name)
+        entry = self._table.get(self._core.name)
         assert entry is not None
         return entry
 

@@ -7,18 +7,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from serfevents import Status
-from serfevents.roster import Entry, Roster, is_active
+from serfevents.member_table import Entry, MemberTable, is_active
 from tests.serfevents.vocabulary import ALIVE, FAILED, LEAVING, LEFT, VERSIONS, address, meta
 
 
-def roster(names: str) -> Roster:
-    made = Roster()
+def table_of(names: str) -> MemberTable:
+    made = MemberTable()
     for name in names:
         made.add(name, address(name), meta(role=name), VERSIONS)
     return made
 
 
-def entry(made: Roster, name: str) -> Entry:
+def entry(made: MemberTable, name: str) -> Entry:
     found = made.get(name)
     assert found is not None
     return found
@@ -29,7 +29,7 @@ def names(entries: list[Entry]) -> list[str]:
 
 
 def test_a_member_is_found_by_name_and_address() -> None:
-    table = roster("abc")
+    table = table_of("abc")
 
     assert entry(table, "b").member.tags == {"role": "b"}
     assert table.at(address("b")) is entry(table, "b")
@@ -39,7 +39,7 @@ def test_a_member_is_found_by_name_and_address() -> None:
 
 
 def test_a_member_that_moved_is_found_at_its_new_address_only() -> None:
-    table = roster("ab")
+    table = table_of("ab")
 
     moved = table.update(entry(table, "b"), address("y"), meta(), VERSIONS)
 
@@ -50,7 +50,7 @@ def test_a_member_that_moved_is_found_at_its_new_address_only() -> None:
 
 
 def test_of_two_at_one_address_the_newer_is_found_and_the_older_does_not_take_it_along() -> None:
-    table = roster("ab")
+    table = table_of("ab")
     table.add("c", address("b"), meta(), VERSIONS)
 
     table.remove(entry(table, "b"))
@@ -59,7 +59,7 @@ def test_of_two_at_one_address_the_newer_is_found_and_the_older_does_not_take_it
 
 
 def test_the_failed_and_the_left_are_listed() -> None:
-    table = roster("abcd")
+    table = table_of("abcd")
 
     table.set_status(entry(table, "b"), FAILED)
     table.set_status(entry(table, "c"), FAILED)
@@ -73,7 +73,7 @@ def test_the_failed_and_the_left_are_listed() -> None:
 
 
 def test_random_selection_picks_distinct_matching_members(seed: int) -> None:
-    table = roster("abcdefgh")
+    table = table_of("abcdefgh")
     rng = random.Random(seed)
 
     for count in range(10):
@@ -83,7 +83,7 @@ def test_random_selection_picks_distinct_matching_members(seed: int) -> None:
 
 
 def test_random_selection_finds_the_only_matching_member(seed: int) -> None:
-    table = roster("abcdefghijklmnop")
+    table = table_of("abcdefghijklmnop")
 
     picked = table.sample(2, random.Random(seed), lambda each: each.member.name == "k")
 
@@ -91,7 +91,7 @@ def test_random_selection_finds_the_only_matching_member(seed: int) -> None:
 
 
 def test_equal_records_are_one_object() -> None:
-    made = [Roster().add("a", address("a"), meta(), VERSIONS).member for _ in range(2)]
+    made = [MemberTable().add("a", address("a"), meta(), VERSIONS).member for _ in range(2)]
 
     assert made[0] is made[1]
 
@@ -105,10 +105,10 @@ steps = st.tuples(
 
 
 @given(st.lists(steps, max_size=60))
-def test_the_roster_is_consistent_after_any_sequence_of_operations(
+def test_the_table_is_consistent_after_any_sequence_of_operations(
     log: list[tuple[str, str, str, Any]],
 ) -> None:
-    table = Roster()
+    table = MemberTable()
     model: dict[str, tuple[str, Status]] = {}
 
     for what, name, where, status in log:
@@ -135,7 +135,7 @@ def test_the_roster_is_consistent_after_any_sequence_of_operations(
 
 
 def test_the_newest_remaining_member_at_a_shared_address_is_found() -> None:
-    table = roster("a")
+    table = table_of("a")
     for name in "bcd":
         table.add(name, address("a"), meta(), VERSIONS)
 

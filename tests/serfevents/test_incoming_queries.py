@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from serfevents import PayloadRejected, PayloadTooLarge, QueryReceived, SerfEvents, UnknownQuery
-from serfevents.answers import QueryBuffer
 from serfevents.filters import encode_filters
+from serfevents.incoming_queries import QueryBuffer
 from serfevents.wire.codec import decode_query, encode_relay
 from serfevents.wire.messages import Query, Relay
 from tests.serfevents.vocabulary import (
