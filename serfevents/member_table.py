@@ -83,12 +83,25 @@ class MemberTable:
         left: The names of members that left, in order of departure.
     """
 
-    __slots__ = ("_active", "_by_address", "_entries", "_order", "_shadowed", "failed", "left")
+    __slots__ = (
+        "_active",
+        "_alive",
+        "_by_address",
+        "_entries",
+        "_members",
+        "_order",
+        "_shadowed",
+        "failed",
+        "left",
+    )
 
     def __init__(self) -> None:
         self._entries: dict[str, Entry] = {}
         # An index of `_entries` in the same order; None until `active` builds it.
         self._active: dict[str, Entry] | None = None
+        # The results of `members` and `alive`; None after a change.
+        self._members: tuple[Member, ...] | None = None
+        self._alive: tuple[Member, ...] | None = None
         self._order: list[Entry] = []
         self._by_address: dict[Address, str] = {}
         # For each shared address, the members other than the one in `_by_address`, oldest first.
@@ -126,6 +139,20 @@ class MemberTable:
         return self._active.values()
 
     @property
+    def members(self) -> tuple[Member, ...]:
+        """All members; the same object until one changes."""
+        if self._members is None:
+            self._members = tuple([entry.member for entry in self])
+        return self._members
+
+    @property
+    def alive(self) -> tuple[Member, ...]:
+        """The members that are alive; the same object until any member changes."""
+        if self._alive is None:
+            self._alive = tuple([it.member for it in self.active if it.member.status is ALIVE])
+        return self._alive
+
+    @property
     def active_count(self) -> int:
         """The number of members that are alive or leaving."""
         return len(self._entries) - len(self.failed) - len(self.left)
@@ -145,6 +172,7 @@ class MemberTable:
         member = self._member(name, address, meta, ALIVE, versions)
         entry = Entry(member, meta, len(self._order))
         self._entries[name] = entry
+        self._members = self._alive = None
         if self._active is not None:
             self._active[name] = entry
         self._order.append(entry)
@@ -161,6 +189,7 @@ class MemberTable:
             self._index_address(member.name, address)
         entry.meta = meta
         entry.member = self._member(member.name, address, meta, member.status, versions)
+        self._members = self._alive = None
         return True
 
     def set_status(self, entry: Entry, status: Status) -> None:
@@ -176,6 +205,7 @@ class MemberTable:
         entry.member = self._member(
             member.name, member.address, entry.meta, status, member.versions
         )
+        self._members = self._alive = None
         if self._active is not None:
             if not is_active(entry):
                 self._active.pop(member.name, None)
@@ -185,6 +215,7 @@ class MemberTable:
     def remove(self, entry: Entry) -> None:
         name = entry.member.name
         del self._entries[name]
+        self._members = self._alive = None
         if self._active is not None:
             self._active.pop(name, None)
         self.failed.pop(name, None)
@@ -246,6 +277,8 @@ class MemberTable:
         """Assert the invariants; for tests."""
         assert len(self._order) == len(self._entries)
         assert list(self.active) == list(filter(is_active, self))
+        assert self.members == tuple(entry.member for entry in self)
+        assert self.alive == tuple(each for each in self.members if each.status is ALIVE)
         for index, entry in enumerate(self._order):
             name = entry.member.name
             assert entry.index == index

@@ -45,7 +45,7 @@ from serfevents.history import History
 from serfevents.incoming_queries import IncomingQueries
 from serfevents.keys import LIST_KEYS, KeyManager, Keys
 from serfevents.member_table import MemberTable, is_active
-from serfevents.members import ALIVE, Member
+from serfevents.members import Member
 from serfevents.membership import Membership
 from serfevents.outputs import (
     KeyChange,
@@ -265,14 +265,18 @@ class SerfEvents:
 
         The result includes this member, and members that have failed or left.
 
-        Complexity: O(n).
+        Complexity: O(n) after a member has changed. Until the next change, every call returns the
+        same tuple in O(1).
         """
-        return tuple(entry.member for entry in self._table)
+        return self._table.members
 
     @property
     def alive_members(self) -> tuple[Member, ...]:
-        """Those of `members` whose status is `ALIVE`. Departed members add no cost."""
-        return tuple(entry.member for entry in self._table.active if entry.member.status is ALIVE)
+        """Those of `members` whose status is `ALIVE`; also the same tuple until a member changes.
+
+        Departed members add no cost.
+        """
+        return self._table.alive
 
     def member(self, name: str) -> Member | None:
         """Return the member called `name`, whatever its status, or None if it is unknown. O(1)."""

@@ -96,6 +96,29 @@ def test_equal_records_are_one_object() -> None:
     assert made[0] is made[1]
 
 
+def test_the_lists_of_members_are_built_once_for_each_change() -> None:
+    table = table_of("ab")
+    b = entry(table, "b")
+    changes = [
+        lambda: table.add("c", address("c"), meta(), VERSIONS),
+        lambda: table.update(b, address("b"), meta(), VERSIONS),
+        lambda: table.set_status(b, LEAVING),
+        lambda: table.remove(entry(table, "a")),
+    ]
+
+    for change in changes:
+        members, alive = table.members, table.alive
+        change()
+        assert table.members != members
+        assert table.alive != alive
+
+    members, alive = table.members, table.alive
+    table.update(b, address("b"), meta(), VERSIONS)
+    table.set_status(b, LEAVING)
+    assert table.members is members
+    assert table.alive is alive
+
+
 steps = st.tuples(
     st.sampled_from(["add", "remove", "update", "status"]),
     st.sampled_from("abcd"),
