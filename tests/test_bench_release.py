@@ -12,6 +12,7 @@ from tests.benchmarks import bench_overload, bench_release
 from tests.benchmarks.bench_release import NotMeasured, main, measure, report, select
 from tests.benchmarks.release.costs import count_bytecodes
 from tests.benchmarks.release.figures import of_calls, summarize
+from tests.benchmarks.release.gossip import Pool
 from tests.benchmarks.release.groups import Hosts
 from tests.support.groups_model import spend
 from tests.support.releases import unpack
@@ -104,7 +105,27 @@ def test_both_models_run_on_the_last_release(tmp_path):
         assert figures["messages"][0] >= 4
 
 
-@pytest.mark.parametrize("label", ["D8", "C7"])
+@pytest.mark.slow
+def test_gossip_runs_on_the_last_release(tmp_path):
+    unpack(tmp_path)
+
+    median, _ = measure("last", tmp_path, *select(["G6"]), [1])["s to 99 %"]
+
+    assert 0.1 < median < 1
+
+
+def test_gossip_that_reaches_too_few_members_takes_forever():
+    pool = Pool(1, 2, 1)
+    pool.call("web-1", "fire", "deploy", b"")
+
+    assert pool.time_to_learn(1) < 1
+    pool.crash("web-2")
+    assert 4 < pool.time_to_forget(1) < 10
+    pool.call("web-1", "fire", "deploy again", b"")
+    assert pool.time_to_learn(1) == inf
+
+
+@pytest.mark.parametrize("label", ["D8", "C7", "G1"])
 @pytest.mark.slow
 def test_a_seed_gives_the_same_figures_in_every_process(label):
     first, second = (measure("checkout", ROOT, *select([label]), [1]) for _ in range(2))

@@ -15,6 +15,7 @@ To select a load, put its label, such as H4, or its letter before the options. T
     H   healthy loads on `GroupsDriver`                      groups.py
     D   healthy loads on `RaftDriver` and `RaftClient`       cluster.py
     C   the bytecodes, messages and syncs of one operation   costs.py
+    G   gossip among up to 100 `SerfAgent`s                  gossip.py
     O   overloads                                            groups.py, cluster.py
 
 The table shows the median of the seeds, and the worst in parentheses. It omits the figures that are

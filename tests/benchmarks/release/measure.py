@@ -15,10 +15,11 @@ import random
 import sys
 from pathlib import Path
 
-from tests.benchmarks.release import cluster, costs, groups
+from tests.benchmarks.release import cluster, costs, gossip, groups
 from tests.support.source import FIVE
 
-LOADS = groups.HEALTHY | cluster.HEALTHY | costs.LOADS | groups.OVERLOADS | cluster.OVERLOADS
+LOADS = groups.HEALTHY | cluster.HEALTHY | costs.LOADS | gossip.LOADS
+LOADS |= groups.OVERLOADS | cluster.OVERLOADS
 
 
 class Failures(logging.Handler):
