@@ -36,7 +36,8 @@ class Pool(Cluster):
         numbers = range(len(self.names) + 1, len(self.names) + size + 1)
         meta = encode_tags(TAGS, 5)
         nodes = tuple(
-            Node(f"web-{n}", (f"10.1.0.{n}", 7946), meta, CONFIG.versions, 1) for n in numbers
+            Node(f"web-{n}", (f"10.1.{n // 256}.{n % 256}", 7946), meta, CONFIG.versions, 1)
+            for n in numbers
         )
         return [self.add(node.name, address=node.address, known=nodes) for node in nodes]
 
