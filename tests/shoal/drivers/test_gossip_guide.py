@@ -138,6 +138,28 @@ async def test_a_read_falls_back_to_the_next_peer_and_then_to_the_database(clust
         assert (hanging, await read()) == ({"n1", "n2"}, "k")
 
 
+def gossiping(program):
+    return partial(program["gossip"].run, program["seeds"])
+
+
+@virtual
+async def test_a_member_on_http_has_joined_only_once_another_member_answers(cluster):
+    async def start(name):
+        program = load(DRIVER + HTTP, name=name, session=session, urls=URLS)
+        route = web.post("/gossip", program["handle"])
+        await stack.enter_async_context(serving(name, gossiping(program), route))
+        return program["gossip"]
+
+    async with aiohttp.ClientSession() as session, AsyncExitStack() as stack:
+        a = await start("a")
+        await asyncio.sleep(40)
+        assert not a.has_joined.is_set()
+
+        await start("b")
+        await asyncio.wait_for(a.has_joined.wait(), 40)
+        assert sorted(member.name for member in a.agent.members) == ["a", "b"]
+
+
 @virtual
 async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
     async def handle(name, request):
@@ -149,7 +171,7 @@ async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
         for name in URLS:
             programs[name] = load(DRIVER + HTTP, name=name, session=session, urls=URLS)
             route = web.post("/gossip", partial(handle, name))
-            await stack.enter_async_context(serving(name, programs[name]["gossip"].run, route))
+            await stack.enter_async_context(serving(name, gossiping(programs[name]), route))
         a, b, c = (program["gossip"] for program in programs.values())
         await until(lambda: all(len(it.agent.members) == 3 for it in (a, b, c)), timeout=10)
         await asyncio.sleep(5)
