@@ -13,6 +13,9 @@ import kvstore as kv
 from raft.sessions import CommandFailed
 from shoal.drivers import RaftClient
 
+if not __package__:
+    sys.exit("Run `python -m examples.service.client --help` in the root of the checkout.")
+
 from .tls import context
 
 # For each URL. Without a limit, every caller and retry may start a TLS handshake. A busy host then

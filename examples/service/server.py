@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import logging
 import signal
+import sys
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
@@ -15,6 +16,9 @@ from serfevents import Member
 from shoal import DriverCoordinator, StoreLimits
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, RaftDriver
+
+if not __package__:
+    sys.exit("Run `python -m examples.service.server --help` in the root of the checkout.")
 
 from .front import lock_routes, operator_routes, report_failures, store_routes
 from .tls import context

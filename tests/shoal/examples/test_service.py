@@ -163,6 +163,18 @@ def test_the_programs_print_their_usage(tmp_path):
     assert not [*tmp_path.iterdir()]
 
 
+@pytest.mark.parametrize("name", ["server", "client"])
+def test_a_program_that_is_run_as_a_script_names_its_command(name):
+    command, folder = [sys.executable, f"{name}.py"], ROOT / "examples/service"
+
+    done = subprocess.run(
+        command, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False
+    )
+
+    assert done.returncode == 1
+    assert done.stderr.startswith(f"Run `python -m examples.service.{name} ")
+
+
 def test_ctrl_c_prints_no_traceback(tmp_path, capfd):
     with Servers(tmp_path) as servers, socket.create_server(("127.0.0.1", 0)) as silent:
         # The children of a background job would otherwise ignore the signal.
