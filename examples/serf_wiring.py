@@ -20,7 +20,7 @@ class Member:
 
     def __init__(self, name: str, rng: Random, now: float) -> None:
         self.serf = serf = se.SerfEvents(name, None, rng=rng, now=now)
-        config = ml.Config.lan(app_versions=(2, 5, 5))
+        config = ml.Config.lan(app_versions=(2, 5, 5))  # Serf's, as in `SerfAgent.CONFIG`
         self.layer = ml.Memberlist(
             name, None, config, rng=rng, now=now, meta=serf.meta, user_state=serf.state
         )

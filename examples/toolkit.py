@@ -44,7 +44,7 @@ from shoal.disk import LogDirectory
 
 GOSSIP, RAFT = b"g", b"r"  # the first byte of a message
 # Every message must fit in a datagram. A seed that is down is retried every `heal_interval`.
-GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, heal_interval=5.0, app_versions=(2, 5, 5))
+GOSSIP_CONFIG = SerfAgent.CONFIG.changed(message_size=8192, heal_interval=5.0)
 RAFT_CONFIG = raft.Config(append_size_max=8192, payload_size_max=7168)
 TTL = 3.0  # of the lock, in seconds
 

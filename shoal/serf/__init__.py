@@ -4,10 +4,18 @@ The RPC protocol, the event handlers and the file formats are compatible with Ha
 agent, so the same clients and scripts work with both agents. The two agents can also share a
 cluster. This agent accepts most of Serf's flags; `options.py` lists the unsupported flags.
 
+`SerfAgent` belongs to the toolkit, and does no I/O:
+
 | module | contents |
 |---|---|
 | agent.py, routing.py, coordinates.py | `SerfAgent`, which combines the three state machines |
+| errors.py | its exceptions, each a subclass of `memberlist`'s and of `serfevents`' |
 | pool.py | the datacenter check for joining a Consul gossip pool |
+
+The other modules belong to the runtime, and make up the command `shoal agent`:
+
+| module | contents |
+|---|---|
 | running.py, service.py | runs `SerfAgent` with asyncio, including file I/O and event handlers |
 | commands.py | the RPC commands |
 | rpc.py, session.py, requests.py, records.py | the RPC server and its message encoding |
