@@ -29,7 +29,7 @@ class Admission:
         self,
         config: Config,
         table: MemberTable,
-        news: Dissemination,
+        dissemination: Dissemination,
         accept: Callable[[Node], bool],
         accept_merge: Callable[[list[Node]], bool],
     ) -> None:
@@ -38,8 +38,8 @@ class Admission:
         Args:
             config: The member's configuration.
             table: The member table.
-            news: The gossip component. Admission uses this component to reject a name that is so
-                long that a ping to the member would not fit in a packet.
+            dissemination: Used to reject a name that is so long that a ping to the member would
+                not fit in a packet.
             accept: An application callback that receives one member, and returns False to reject
                 that member.
             accept_merge: An application callback that receives the peer's member list during a
@@ -47,8 +47,8 @@ class Admission:
         """
         self._members_max = config.members_max
         self._by_name = not table.own.ip  # A member never changes its kind of transport.
-        self._fits_probe = news.fits_probe
-        self._short_name_max = news.short_name_max
+        self._fits_probe = dissemination.fits_probe
+        self._short_name_max = dissemination.short_name_max
         self._table = table
         self._accept = accept
         self._accept_merge = accept_merge
@@ -82,14 +82,14 @@ class Admission:
                 return "name-too-large"
         return None if is_true(self._accept(node), "accept") else "not-accepted"
 
-    def merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
+    def merge_refusal(self, state: PushPull, changed: list[Node]) -> str | None:
         """Return the reason for rejecting a peer's push/pull `state`, or None to accept the state.
 
-        `news` contains the new or changed member records from `state`.
+        `changed` contains the new or changed member records from `state`.
         """
-        alive = {node.versions for node in news if node.state is ALIVE}
+        alive = {node.versions for node in changed if node.state is ALIVE}
         # Keep the order, because the reason names the first incompatible version.
-        everyone: dict[bytes, None] = {node.versions: None for node in news}
+        everyone: dict[bytes, None] = {node.versions: None for node in changed}
         for versions, is_alive in self._table.versions.items():
             everyone[versions] = None
             if is_alive:

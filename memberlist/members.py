@@ -40,9 +40,9 @@ class MemberTable:
         "_directory",
         "_gone",
         "_kinds",
+        "_probe_order",
         "_records",
         "_rng",
-        "_rotation",
         "_since",
         "_size",
         "get",
@@ -57,12 +57,12 @@ class MemberTable:
         self.get: Callable[[str], Node | None] = self._records.__getitem__
         self._rng = rng
         # Invariant: contains each name in the table once, plus the names in `_gone`.
-        self._rotation: OwnNames | SharedNames = (
+        self._probe_order: OwnNames | SharedNames = (
             SharedNames(directory)
             if len(directory.names) >= _SHARED_FROM
             else OwnNames(directory.names)
         )
-        self._size = len(self._rotation)
+        self._size = len(self._probe_order)
         self._gone: set[str] = set()
         self._cursor = 0
         # The time at which each member that is not alive entered its current state.
@@ -116,7 +116,7 @@ class MemberTable:
 
     def add(self, nodes: Sequence[Node]) -> None:
         """Insert the records of members that are not in the table."""
-        records, gone, queue = self._records, self._gone, self._rotation.append
+        records, gone, queue = self._records, self._gone, self._probe_order.append
         for node in nodes:
             name = node.name
             records[name] = node
@@ -158,8 +158,8 @@ class MemberTable:
         self._since.pop(name, None)
         self._gone.add(name)
         if len(self._gone) > 64 + self._size:
-            self._cursor = sum(other in self for other in islice(self._rotation, self._cursor))
-            self._rotation = OwnNames(other for other in self._rotation if other in self)
+            self._cursor = sum(other in self for other in islice(self._probe_order, self._cursor))
+            self._probe_order = OwnNames(other for other in self._probe_order if other in self)
             self._gone.clear()
 
     def next_probe(self) -> Node | None:
@@ -170,11 +170,11 @@ class MemberTable:
         """
         skipped, limit = 0, 0
         while True:
-            rotation, index = self._rotation, self._cursor
-            size = len(rotation)
+            order, index = self._probe_order, self._cursor
+            size = len(order)
             if index >= size:
                 index = self._cursor = 0
-            name = rotation.exchange(index, index + floor(self._rng.random() * (size - index)))
+            name = order.exchange(index, index + floor(self._rng.random() * (size - index)))
             node = self._records[name]
             if node is not None:
                 self._cursor = index + 1
@@ -182,9 +182,9 @@ class MemberTable:
                     return node
             else:
                 self._gone.discard(name)
-                rotation.drop(index)
-                if rotation.is_worn:
-                    self._rotation = OwnNames(rotation)
+                order.drop(index)
+                if order.has_many_unshared:
+                    self._probe_order = OwnNames(order)
             # The rest of this round plus one whole round visits every member.
             limit = limit or 2 * size
             skipped += 1
@@ -211,13 +211,13 @@ class MemberTable:
                 default; any other member is eligible only if this predicate returns True for the
                 member.
         """
-        rotation = self._rotation
+        order = self._probe_order
         if self._size <= 3 * k:
             return self._sample_all(k, exclude, also)
         chosen: dict[str, Node] = {}
-        random, get, size = self._rng.random, self.get, len(rotation)
+        random, get, size = self._rng.random, self.get, len(order)
         for _ in range(3 * k):
-            name = rotation[int(random() * size)]
+            name = order[int(random() * size)]
             node = get(name)
             if node is None or (node.state is not ALIVE and (also is None or not also(node))):
                 continue
@@ -230,7 +230,7 @@ class MemberTable:
     def _sample_all(self, k: int, exclude: str, also: Callable[[Node], bool] | None) -> list[Node]:
         candidates = [
             node
-            for name in self._rotation
+            for name in self._probe_order
             if name not in (self.own_name, exclude)
             and (node := self.get(name)) is not None
             and (node.state is ALIVE or (also is not None and also(node)))
@@ -255,12 +255,12 @@ class MemberTable:
 
     def check_invariants(self) -> None:
         """Assert the invariants; for tests. O(n)."""
-        names = [name for name in self._rotation if name in self]
+        names = [name for name in self._probe_order if name in self]
         assert sorted(names) == sorted(node.name for node in self), (
             "the probe order does not match the member list"
         )
         assert len(names) == self._size, "the member count is wrong"
-        assert {name for name in self._rotation if name not in self} == self._gone
+        assert {name for name in self._probe_order if name not in self} == self._gone
         states = {node.name for node in self if node.state is not ALIVE}
         assert states == set(self._since), "a member's state has no timestamp"
         kinds = Counter((node.versions, node.state is ALIVE) for node in self)

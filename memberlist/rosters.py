@@ -111,7 +111,7 @@ class OwnNames(list[str]):
     """
 
     __slots__ = ()
-    is_worn: ClassVar = False
+    has_many_unshared: ClassVar = False
 
     def exchange(self, place: int, other: int) -> str:
         """Swap the names at indexes `place` and `other`; return the new name at `place`."""
@@ -183,7 +183,7 @@ class SharedNames:
             self._numbers[place] = last
 
     @property
-    def is_worn(self) -> bool:
+    def has_many_unshared(self) -> bool:
         """Whether this list stores too many unshared names.
 
         A name is unshared if the name is missing from the shared `Directory`. The list stores such

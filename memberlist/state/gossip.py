@@ -94,11 +94,12 @@ class StateGossip:
         self,
         core: Core,
         table: MemberTable,
-        news: Dissemination,
+        dissemination: Dissemination,
         exchanges: Exchanges,
         ask: Callable[[str, Address, Callable[[], None]], None],
     ) -> None:
-        self._core, self._table, self._news, self._exchanges = core, table, news, exchanges
+        self._core, self._table = core, table
+        self._dissemination, self._exchanges = dissemination, exchanges
         config = core.config
         self._message_max, setting = min(
             (config.user_message_size_max, "user_message_size_max"),
@@ -227,7 +228,7 @@ class StateGossip:
             return b""
         peer = self._live_peer(sender)
         if isinstance(message, Request) and self._absence.is_check(message) and not is_stream:
-            self._news.send_plain(source, encode_summary(name, [self.copies.hash]))
+            self._dissemination.send_plain(source, encode_summary(name, [self.copies.hash]))
         elif isinstance(message, Fetch) and is_stream:
             return encode_piece(name, self._uploads.serve(sender, message) if peer else BUSY)
         elif peer is not None:
@@ -273,8 +274,8 @@ class StateGossip:
     def _send(self, to: str, message: bytes, *, is_response: bool = False) -> None:
         node = self._table.get(to)
         assert node is not None
-        if len(message) <= self._news.room and to != self._stream_peer:
-            self._news.send_plain(node.address, message, node)
+        if len(message) <= self._dissemination.room and to != self._stream_peer:
+            self._dissemination.send_plain(node.address, message, node)
         elif is_response or to == self._stream_peer:
             self._exchanges.send_state(node, message)
 
@@ -333,7 +334,7 @@ class StateGossip:
     def _push(self, peers: list[str]) -> None:
         name, rumours = self._core.name, self._rumours
         limit = retransmit_limit(self._core.config.retransmit_mult, len(self._table))
-        room = capacity = self._news.room - len(encode_digest(name, ()))
+        room = capacity = self._dissemination.room - len(encode_digest(name, ()))
         deltas: list[bytes] = []
         stamps: list[Stamp] = []
         if name in rumours:

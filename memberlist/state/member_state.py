@@ -45,11 +45,11 @@ class MemberState:
     def __init__(self, member: Memberlist) -> None:
         check_type(member, Memberlist, "member")
         core, table = member._core, member._table  # noqa: SLF001
-        news, exchanges, ask = member._news, member._exchanges, member._ask_once  # noqa: SLF001
+        dissemination, exchanges, ask = member._news, member._exchanges, member._ask_once  # noqa: SLF001
         if core.state is not None:
             raise ValueError(f"the member {member.name!r} already has a MemberState")
         self._member = member
-        core.state = self._gossip = StateGossip(core, table, news, exchanges, ask)
+        core.state = self._gossip = StateGossip(core, table, dissemination, exchanges, ask)
 
     @property
     def owners(self) -> tuple[str, ...]:

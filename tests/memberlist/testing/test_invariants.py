@@ -175,7 +175,7 @@ def test_a_deadline_in_the_past_is_seen() -> None:
 def test_a_machine_that_finds_itself_broken_stops_the_run() -> None:
     cluster = Cluster(seed=1)
     cluster.start(2)
-    cluster.machine("n1")._table._rotation.clear()
+    cluster.machine("n1")._table._probe_order.clear()
 
     with pytest.raises(AssertionError, match="probe order"):
         cluster.run(5.0)
