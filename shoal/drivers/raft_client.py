@@ -80,7 +80,8 @@ class RaftClient:
             servers, rng=Random(), request_timeout=request_timeout, retry_timeout=retry_timeout
         )
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
+        self._armed_for = inf  # uvloop's handle has no `when` if it is due within 0.5 ms.
         self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
         self._calls: dict[asyncio.Task[None], Call] = {}
         self._losses = 0
@@ -154,11 +155,11 @@ class RaftClient:
             elif not (future := self._pending.pop(output.request)).done():
                 future.set_result(output)
         due = self._client.next_timeout()
-        if self._timer is not None and self._timer.when() != due:
+        if self._timer is not None and self._armed_for != due:
             self._timer.cancel()
             self._timer = None
         if self._timer is None and due is not None:
-            self._timer = loop.call_at(due, self._on_timer)
+            self._timer, self._armed_for = loop.call_at(due, self._on_timer), due
 
     def _on_timer(self) -> None:
         self._timer = None

@@ -143,7 +143,8 @@ class PendingWatches:
         self._resumed: set[int] = set()
         # The parked watches and the timers that cancel them, by range and cursor.
         self._parked: dict[object, dict[int, asyncio.TimerHandle]] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
+        self._armed_for: float | None = None
         # The revision at which `answer` found nothing ready; None after a request or a timeout.
         self._idle_at: float | None = None
         self._leaderless: asyncio.TimerHandle | None = None
@@ -241,10 +242,11 @@ class PendingWatches:
             reply(Done(result) if fits else Oversized())
         due = watches.next_timeout()
         if self._timer is not None:
-            if self._timer.when() == due:
+            if self._armed_for == due:
                 return
             self._timer.cancel()
         self._timer = None if due is None else self._loop.call_at(due, self._wake)
+        self._armed_for = due
 
     def _answer_watch(self, number: int, reply: Reply, place: Cursor) -> None:
         known = 0 if number in self._resumed else place.seen

@@ -201,3 +201,14 @@ async def test_an_attempt_passed_to_submit_is_referred_to_execute(cluster, is_en
     assert refusal == kv.Unsupported("command 0", "this release cannot read it")  # as released
     assert "`execute`, not to `submit`" in str(refusal)
     assert "execute`" in str(error)
+
+
+def test_a_timer_that_is_almost_due_can_be_replaced_on_uvloop():
+    """For such a timer, uvloop returns a handle without `when`."""
+
+    async def main():
+        async with RaftClient(["a"], lambda *_: idle(), request_timeout=0.0004) as client:
+            errors = await asyncio.gather(*(failure(client.submit(b"1")) for _ in range(5)))
+        return {error.code for error in errors}
+
+    assert pytest.importorskip("uvloop").run(main()) == {"timeout"}
