@@ -16,7 +16,7 @@ from memberlist import (
     Node,
     NodeRefused,
 )
-from memberlist.node import SUSPECT
+from memberlist.node import LEFT, SUSPECT
 from memberlist.testing import Cluster
 from memberlist.wire.messages import Ping
 from tests.memberlist.vocabulary import (
@@ -214,6 +214,16 @@ def test_a_member_that_left_can_rejoin_from_any_address_immediately() -> None:
     back = alive("c", 6, at=ELSEWHERE)
 
     assert hears(a, back, source=ELSEWHERE, now=1.1) == [MemberJoined(back)]
+
+
+def test_a_stale_record_does_not_revive_a_member_that_left_at_another_address() -> None:
+    a = settled()
+    hears(a, left("c", 5), source="c", now=1.0)
+
+    outputs = hears(a, alive("c", 5, at=ELSEWHERE), now=1.1) + run(a, 5.0)
+
+    assert of(MemberJoined, outputs) == []
+    assert a.member("c") == node("c", 5, LEFT)
 
 
 def test_the_dead_come_back_from_elsewhere_when_their_old_address_keeps_silent() -> None:
