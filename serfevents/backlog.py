@@ -11,6 +11,8 @@ Deviation: Serf accepts such a burst, and can lose part of it.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from attrs import define, field
 
 
@@ -40,19 +42,22 @@ class Backlog:
             the messages of the latest `window` Lamport times.
 
     Attributes:
-        queued: Maps the `Broadcast.number` of each queued broadcast to its Lamport time, oldest
-            first.
         expired: The numbers of the queued broadcasts that are known to be too old for this
             member's duplicate-detection window.
     """
 
-    __slots__ = ("_slots", "_window", "expired", "queued")
+    __slots__ = ("_slots", "_window", "expired")
 
     def __init__(self, window: int) -> None:
         self._window = window
         self._slots: dict[int, _Slot] = {}
-        self.queued: dict[int, int] = {}
         self.expired: dict[int, None] = {}
+
+    def __iter__(self) -> Iterator[int]:
+        """Yield the number of each queued broadcast."""
+        yield from self.expired
+        for slot in self._slots.values():
+            yield from slot.queued
 
     def add(self, number: int, ltime: int) -> None:
         """Record that the broadcast `number`, which has the Lamport time `ltime`, is queued.
@@ -60,14 +65,13 @@ class Backlog:
         `ltime` must be recent enough to be within the duplicate-detection window.
         """
         self._slot(ltime).queued[number] = None
-        self.queued[number] = ltime
 
-    def remove(self, number: int, settled_at: float) -> None:
+    def remove(self, number: int, ltime: int, settled_at: float) -> None:
         """Record that the broadcast `number` is no longer in this member's gossip queue.
 
         Other members are expected to forward the message until the time `settled_at`.
         """
-        slot = self._slots[self.queued.pop(number) % self._window]
+        slot = self._slots[ltime % self._window]
         if number in self.expired:
             del self.expired[number]
         else:
@@ -102,8 +106,3 @@ class Backlog:
                 self.expired |= slot.queued
             slot = self._slots[index] = _Slot(ltime)
         return slot
-
-    def check_invariants(self) -> None:
-        """Assert the invariants; for tests."""
-        current = [number for slot in self._slots.values() for number in slot.queued]
-        assert sorted([*current, *self.expired]) == sorted(self.queued)

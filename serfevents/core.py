@@ -1,7 +1,7 @@
 """State shared by all parts of a `SerfEvents`: clocks, randomness, timers, outputs, counters.
 
-This module owns the output queue. For each kind of broadcast, the module also counts how many
-broadcasts memberlist is still gossiping. The module does not interpret the broadcasts' payloads.
+This module owns the output queue, and keeps one record for each broadcast that memberlist is still
+gossiping. The module does not interpret the broadcasts' payloads.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import math
 from collections import deque
 from random import Random
+
+from attrs import define
 
 from serfevents.backlog import Backlog
 from serfevents.config import Config
@@ -26,6 +28,23 @@ _PLURAL = {Kind.INTENT: "intents", Kind.QUERY: "queries", Kind.EVENT: "user even
 #: A message is assumed to have reached all n members after SETTLE_ROUNDS x ceil(log10(n + 1))
 #: gossip rounds. Source: serf/config.go QueryTimeoutMult.
 SETTLE_ROUNDS = 16
+
+
+@define
+class Queued:
+    """A broadcast that memberlist is still gossiping.
+
+    Attributes:
+        ltime: The Lamport time of an event or a query.
+        at: When the broadcast was queued.
+        is_own: Whether this member started the broadcast, as opposed to forwarding it.
+        is_finished: Whether the broadcast is a query of this member that has finished.
+    """
+
+    ltime: int
+    at: float
+    is_own: bool
+    is_finished: bool = False
 
 
 class Core:
@@ -49,18 +68,12 @@ class Core:
             refute leave intents about itself.
         member_count: The number of known members. The estimated time for gossip to spread depends
             on this number. If `queue_depth_min` is set, the queue limit also depends on it.
-        waiting: Maps the `Broadcast.number` of each unfinished broadcast to the broadcast's kind.
+        queued: For each kind, the unfinished broadcasts by `Broadcast.number`, oldest first.
+        own_depths: For each kind, how many of those broadcasts this member started.
         backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
-        events_queued_at: When each unfinished event broadcast was queued, by number, oldest first.
-        own_broadcasts: The numbers of the unfinished event and query broadcasts that originate at
-            this member.
-        finished_queries: The numbers of the queued query broadcasts for which this member expects
-            no response. These are this member's own queries that have finished, and other members'
-            queries that this member only forwards.
     """
 
     __slots__ = (
-        "_depths",
         "_numbers",
         "_remember_timer",
         "_remembered",
@@ -68,20 +81,18 @@ class Core:
         "clock",
         "config",
         "event_clock",
-        "events_queued_at",
-        "finished_queries",
         "gossiped_query_ltime",
         "leaving",
         "member_count",
         "name",
         "now",
         "outputs",
-        "own_broadcasts",
+        "own_depths",
         "query_clock",
+        "queued",
         "rng",
         "stats",
         "timers",
-        "waiting",
     )
 
     def __init__(
@@ -96,15 +107,14 @@ class Core:
         self.stats = Stats()
         self.leaving = False
         self.member_count = 1
-        self.waiting: dict[int, Kind] = {}
+        self.queued: dict[Kind, dict[int, Queued]] = {
+            kind: {} for kind in (Kind.INTENT, Kind.QUERY, Kind.EVENT)
+        }
+        self.own_depths = dict.fromkeys(Kind, 0)
         self.backlogs = {
             Kind.EVENT: Backlog(config.event_buffer),
             Kind.QUERY: Backlog(config.query_buffer),
         }
-        self.events_queued_at: dict[int, float] = {}
-        self.own_broadcasts: dict[int, None] = {}
-        self.finished_queries: dict[int, None] = {}
-        self._depths = dict.fromkeys(Kind, 0)
         self._numbers = 0
         # The first Lamport time is 1, so that 0 can mean that no message has been seen.
         self.clock, self.event_clock, self.query_clock = (LamportClock(1) for _ in range(3))
@@ -140,7 +150,7 @@ class Core:
 
     def depth(self, kind: Kind) -> int:
         """Return the number of queued broadcasts of a kind."""
-        return self._depths[kind]
+        return len(self.queued[kind])
 
     @property
     def depth_max(self) -> int:
@@ -159,7 +169,7 @@ class Core:
         Raises:
             QueueFull: The queue is full.
         """
-        if self._depths[kind] >= (limit := self.depth_max):
+        if self.depth(kind) >= (limit := self.depth_max):
             raise QueueFull(_PLURAL[kind], limit)
 
     def require_window(self, kind: Kind) -> None:
@@ -200,58 +210,46 @@ class Core:
                 the same `key` replaces this broadcast in the queue.
             ltime: The Lamport time of an event or a query.
         """
-        if self._depths[kind] >= self.depth_max:
+        if self.depth(kind) >= self.depth_max:
             self.stats.reject("queue-full")
-            return
-        number = self.broadcast(kind, payload, key)
+        else:
+            self._queue(kind, payload, key, Queued(ltime, self.now, is_own=False))
+
+    def originate(self, kind: Kind, payload: bytes, ltime: int = 0, key: str | None = None) -> int:
+        """Broadcast a message that starts at this member; return the broadcast's number."""
+        self.own_depths[kind] += 1
+        return self._queue(kind, payload, key, Queued(ltime, self.now, is_own=True))
+
+    def _queue(self, kind: Kind, payload: bytes, key: str | None, queued: Queued) -> int:
+        number = self.next_number()
+        self.queued[kind][number] = queued
         if kind is not Kind.INTENT:
-            self.backlogs[kind].add(number, ltime)
-        if kind is Kind.QUERY:
-            self.finished_queries[number] = None
-
-    def originate(self, kind: Kind, payload: bytes, ltime: int) -> int:
-        """Broadcast an event or query that starts at this member; return the broadcast's number."""
-        number = self.broadcast(kind, payload)
-        self.backlogs[kind].add(number, ltime)
-        self.own_broadcasts[number] = None
-        return number
-
-    def broadcast(self, kind: Kind, payload: bytes, key: str | None = None) -> int:
-        self._numbers += 1
-        self.waiting[self._numbers] = kind
-        self._depths[kind] += 1
-        if kind is Kind.EVENT:
-            self.events_queued_at[self._numbers] = self.now
+            self.backlogs[kind].add(number, queued.ltime)
         self.stats.messages_sent += 1
         self.stats.bytes_sent += len(payload)
-        self.outputs.append(Broadcast(self._numbers, payload, kind, key))
-        return self._numbers
+        self.outputs.append(Broadcast(number, payload, kind, key))
+        return number
 
     def broadcast_finished(self, number: int) -> bool:
         """Record that a broadcast has left the gossip queue.
 
         Return False if no queued broadcast has this number.
         """
-        kind = self.waiting.pop(number, None)
-        if kind is None:
-            return False
-        self._depths[kind] -= 1
-        if kind is not Kind.INTENT:
-            self.backlogs[kind].remove(number, self.now + self.rounds(SETTLE_ROUNDS))
-            self.events_queued_at.pop(number, None)
-            self.own_broadcasts.pop(number, None)
-            self.finished_queries.pop(number, None)
-        return True
+        for kind, queue in self.queued.items():
+            if (queued := queue.pop(number, None)) is not None:
+                self.own_depths[kind] -= queued.is_own
+                if kind is not Kind.INTENT:
+                    settled_at = self.now + self.rounds(SETTLE_ROUNDS)
+                    self.backlogs[kind].remove(number, queued.ltime, settled_at)
+                return True
+        return False
 
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""
-        for kind in Kind:
-            waiting = sum(each is kind for each in self.waiting.values())
-            assert self._depths[kind] == waiting, (kind, waiting)
+        for kind, queue in self.queued.items():
+            assert self.own_depths[kind] == sum(each.is_own for each in queue.values())
         for kind, backlog in self.backlogs.items():
-            backlog.check_invariants()
-            assert len(backlog.queued) == self._depths[kind]
-        assert {*self.own_broadcasts, *self.finished_queries} <= self.waiting.keys()
+            assert sorted(backlog) == list(self.queued[kind])
 
     # --- Lamport clocks ----------------------------------------------------------------------
 

@@ -125,10 +125,11 @@ class Departure:
 
     def _next_step(self, _: object) -> None:
         core = self._core
-        if self._step is _Step.INTENT and core.own_broadcasts:
-            queued = core.depth(Kind.EVENT) + core.depth(Kind.QUERY)
-            timeout = core.config.broadcast_timeout + core.rounds(DRAIN_ROUNDS * queued)
-            self._wait(_Step.DRAIN, dict(core.own_broadcasts), timeout)
+        queued = core.queued[Kind.EVENT] | core.queued[Kind.QUERY]
+        own = dict.fromkeys(number for number, each in queued.items() if each.is_own)
+        if self._step is _Step.INTENT and own:
+            timeout = core.config.broadcast_timeout + core.rounds(DRAIN_ROUNDS * len(queued))
+            self._wait(_Step.DRAIN, own, timeout)
         else:
             self._leave_membership()
 

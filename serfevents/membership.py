@@ -359,7 +359,7 @@ class Membership:
         core.clock.witness(own.status_ltime)
         core.clock_moved()
         payload = encode_join(JoinIntent(own.status_ltime, core.name))
-        core.broadcast(_INTENT, payload, _key(core.name))
+        core.originate(_INTENT, payload, key=_key(core.name))
 
     def declare_leave(self, name: str, *, prune: bool) -> int:
         """Apply and broadcast a leave intent for a member; return the broadcast's `number`."""
@@ -368,7 +368,7 @@ class Membership:
         core.clock.increment()
         core.clock_moved()
         self._apply_leave(intent)
-        return core.broadcast(_INTENT, encode_leave(intent), _key(name))
+        return core.originate(_INTENT, encode_leave(intent), key=_key(name))
 
     def rejoin(self) -> None:
         """Announce that this member has rejoined after a leave."""

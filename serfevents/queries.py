@@ -394,8 +394,8 @@ class Queries:
             return
         self._core.timers.cancel(opened.timer)
         self._finished.append(key)
-        if opened.broadcast in self._core.waiting:
-            self._core.finished_queries[opened.broadcast] = None
+        if queued := self._core.queued[_QUERY].get(opened.broadcast):
+            queued.is_finished = True
         opened.collector.finished(
             QueryFinished(
                 opened.number,

@@ -341,7 +341,7 @@ class SerfEvents:
     @property
     def unsent(self) -> int:
         """The number of this member's own events and queries that are still being gossiped."""
-        return len(self._core.own_broadcasts)
+        return self._core.own_depths[Kind.EVENT] + self._core.own_depths[Kind.QUERY]
 
     @property
     def obsolete_broadcasts(self) -> tuple[int, ...]:
@@ -359,16 +359,19 @@ class SerfEvents:
         """
         core = self._core
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
+        _, queued_queries, queued_events = core.queued.values()
         numbers = events.expired | queries.expired
         alone_until = self._alone_until
         if self._table.active_count <= 1:
             alone_until = core.now
-            numbers |= core.finished_queries
+            for number, queued in queued_queries.items():
+                if queued.is_finished or not queued.is_own:
+                    numbers[number] = None
             kept = min(EVENTS_KEPT_ALONE, core.depth_max - 1)
-            surplus = 0 if self._joins else max(len(events.queued) - kept, 0)
-            numbers |= dict.fromkeys(islice(events.queued, surplus))
-        for number, queued_at in core.events_queued_at.items():
-            if alone_until - queued_at < _WAIT_FOR_PEER:
+            surplus = 0 if self._joins else max(len(queued_events) - kept, 0)
+            numbers |= dict.fromkeys(islice(queued_events, surplus))
+        for number, queued in queued_events.items():
+            if alone_until - queued.at < _WAIT_FOR_PEER:
                 break
             numbers[number] = None
         return tuple(numbers)

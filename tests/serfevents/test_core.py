@@ -26,7 +26,7 @@ def test_broadcasts_are_numbered_and_counted_by_kind_until_reported() -> None:
     a = core()
 
     first = a.originate(Kind.EVENT, b"x", 1)
-    second = a.broadcast(Kind.INTENT, b"y", "key")
+    second = a.originate(Kind.INTENT, b"y", key="key")
 
     assert first != second
     assert list(a.outputs) == [
