@@ -392,3 +392,18 @@ def test_queries_of_members_with_equal_seeds_are_distinguished(names: tuple[str,
     received = only(drain(c), QueryReceived)
 
     assert [(each.source, each.name) for each in received] == [("a", names[0]), ("b", names[1])]
+
+
+@pytest.mark.parametrize(("name", "reply"), [("load", answer), ("_serf_ping", ack)])
+def test_a_member_that_fails_after_its_reply_does_not_count_for_another(name, reply) -> None:
+    a = machine("a", knows="bc")
+    number = a.query(name, b"", 0.0, nodes=["b", "c"], ack=reply is ack)
+    ours = asked(a)
+
+    hears(a, reply(ours, "b"))
+    a.member_failed("b", 0.0)
+    assert only(drain(a), QueryFinished) == []
+
+    hears(a, reply(ours, "c"))
+    (finished,) = only(drain(a), QueryFinished)
+    assert (finished.query, finished.complete) == (number, True)

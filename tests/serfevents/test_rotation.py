@@ -36,6 +36,7 @@ class Cluster:
         self.skipped: KeyChange | None = None  # Reported as done, but not applied.
         self.members: dict[str, SerfEvents] = {}
         self.events: list[object] = []
+        self.at: dict[Stage, Callable[[], None]] = {}  # Called when a stage has begun.
         for name in names:
             self.members[name] = machine(
                 name,
@@ -51,7 +52,7 @@ class Cluster:
         busy = True
         while busy:
             busy = False
-            for name, made in self.members.items():
+            for name, made in list(self.members.items()):
                 while (output := made.poll()) is not None:
                     busy = True
                     self.carry(name, made, output, now)
@@ -69,6 +70,7 @@ class Cluster:
                 made.keyring_changed(number, now, error=self.apply(name, change, key))
             case RotationAdvanced() | RotationStopped():
                 self.events.append(output)
+                self.at.pop(output.rotation.stage, lambda: None)()
 
     def apply(self, name: str, change: KeyChange, key: bytes) -> str:
         """Do to a keyring what memberlist's does; return why not."""
@@ -211,6 +213,27 @@ def test_a_member_that_joins_during_the_verification_stops_the_rotation() -> Non
 
     (stopped,) = only(drain(a), RotationStopped)
     assert "a member joined" in stopped.reason
+
+
+def test_an_old_key_is_not_removed_if_a_member_has_failed_and_another_has_joined() -> None:
+    cluster = Cluster("abcd")
+    a = cluster.members["a"]
+    a.member_left("d", 0.0)
+    d = cluster.members.pop("d")
+    cluster.rings["d"] = [NEW, OLD]
+
+    def replace_c() -> None:
+        a.member_failed("c", 0.0)
+        joins(a, "d")
+        cluster.members["d"] = d
+
+    cluster.at[Stage.VERIFY_USED] = replace_c
+    a.rotate_keys(NEW, 0.0)
+    cluster.run()
+
+    assert cluster.events[-1].rotation.stage is Stage.VERIFY_USED
+    assert "locked out: c;" in cluster.events[-1].reason
+    assert all(OLD in ring for ring in cluster.rings.values())
 
 
 def test_a_failed_member_stops_the_rotation_until_it_is_removed() -> None:
