@@ -1,11 +1,18 @@
 """User events, which are gossiped to all members and delivered at most once on each member.
 
-A member that restarts without an up-to-date snapshot can receive an event again. Gossiped events
-are not sorted before delivery, so they can be delivered out of Lamport time order.
+An event is identified by its Lamport time, name and payload. It arrives from `fire`, by gossip, or
+in a peer's push/pull state, in any order. The invariants of its delivery:
 
-This module implements the event buffer, which is used to detect duplicates and to replay events to
-new members. The module also decides which events are too old to accept. The module does not access
-the member table.
+1. *At most once.* A received event is delivered only when it enters the buffer, or when its
+   `skipped` mark is removed. An event that has left the buffer is too old to enter it again. After
+   a restart, only the snapshot's event clock rejects the events of the earlier run.
+2. *Gossip is recent.* An event that enters the buffer by gossip is always delivered.
+3. *Only a state has history.* `History.classify` says which events of a state are history. They are
+   buffered with the mark `skipped`, so that they remain duplicates; `Skip` says what removes it.
+4. *Forwarded at most once.* An event is forwarded when it first arrives by gossip, unless it stays
+   skipped. One that a state delivered first has the mark `replayed` until then.
+5. *No gaps are passed on.* A state has the newest Lamport times, and none from before the oldest
+   event of the first contact, because a new member takes what precedes a state as history.
 
 Source: serf/serf.go UserEvent, handleUserEvent.
 """
@@ -14,14 +21,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from math import inf
 from typing import Final
 
 from serfevents.coalesce import NewestEvents, Window
 from serfevents.config import USER_EVENT_SIZE_MAX
 from serfevents.core import Core, Source
 from serfevents.errors import PayloadTooLarge
-from serfevents.history import Skip
+from serfevents.history import ANY_AGE, Skip
 from serfevents.outputs import Kind, UserEventReceived
 from serfevents.stats import count_name
 from serfevents.wire.codec import decode_user_event, encode_user_event
@@ -342,7 +348,7 @@ class UserEvents:
         events = in_ltime_order(state.events)
         self._report_lost(state, source, is_first_contact=unknown is not Skip.NO)
         if self._replay:
-            since, unknown = -inf, Skip.NO
+            since, unknown = ANY_AGE, Skip.NO
         if unknown is not Skip.NO:
             # Other peers may have older events than this one.
             oldest = min(events[0].ltime if events else state.event_ltime, core.event_clock.time)

@@ -3,8 +3,9 @@
 import pytest
 
 from serfevents import Recovered, Remember, SerfEvents, UserEventReceived
+from serfevents.history import Skip
 from serfevents.records import Alive, EventClock
-from serfevents.wire.messages import PushPull
+from serfevents.wire.messages import PushPull, UserEvent
 from tests.serfevents.vocabulary import (
     address,
     drain,
@@ -225,6 +226,62 @@ def test_a_join_after_a_leave_skips_the_events_in_between():
     join(a, "abc", [1, 2], now=20.0)
 
     assert received(a) == []
+
+
+# --- a table of situations -------------------------------------------------------------------
+
+START = 100.0
+SNAPSHOT = Recovered((Alive("b", address("b")),), 4, 0)
+
+# Member `a` starts at 100 s, and each step takes 10 s. A step is `join`, `end` (of the join), or
+# the members that a peer lists; `+` marks the exchange of a join. The last peer has events that
+# were fired at 95 s, 105 s, 115 s and so on, and one of unknown age.
+SITUATIONS = {
+    # situation: (steps, events are history before, the rule for unknown ages)
+    "a new member joins": ("join +bc", 110, Skip.YES),
+    "a new member is found": ("bc", START, Skip.YES),
+    "a new member is found, and is already listed": ("abc", START, Skip.UNLESS_GOSSIPED),
+    "a new member is the seed of another": ("b", START, Skip.NO),
+    "that seed then meets a cluster": ("b abc", START, Skip.UNLESS_GOSSIPED),
+    "the second seed of the first join": ("join +bc +abc", 110, Skip.UNLESS_GOSSIPED),
+    "a periodic exchange during the first join": ("join +bc abc", 110, Skip.NO),
+    "a second join during the first": ("join +bc join +abc", 110, Skip.NO),
+    "memberlist retries a failed join": ("join end b", 110, Skip.YES),
+    "an exchange after that retry": ("join end b abc", 110, Skip.NO),
+    "the program retries a failed join": ("join end join +bc", 110, Skip.YES),
+    "a healed partition": ("join +bc end abc", 110, Skip.NO),
+    "a join within the cluster": ("join +bc end join +abc", 110, Skip.NO),
+    "a late first join within the cluster": ("bc join +abc", START, Skip.NO),
+    "a join of another cluster": ("join +bc end join +xy", 140, Skip.YES),
+    "a restart from a snapshot": ("snapshot join +bc", 0, Skip.NO),
+    "a restart from a snapshot, in another cluster": ("snapshot join +xy", 120, Skip.YES),
+}
+
+
+@pytest.mark.parametrize("situation", SITUATIONS)
+def test_what_is_history_in_each_situation(situation):
+    steps, since, unknown = SITUATIONS[situation]
+    *before, last = steps.split()
+    a = machine(now=START, options={"recovered": SNAPSHOT} if "snapshot" in before else {})
+    now = START + 10
+    for step in before:
+        if step == "join":
+            a.join_begun(now, ignore_old=True)
+        elif step == "end":
+            a.join_ended(0, now)
+        elif step != "snapshot":
+            exchange(a, step.lstrip("+"), now=now, join="+" in step)
+        now += 10
+    fired = range(95, int(now), 10)
+    events = [UserEvent(at, "x", b"", age=int(now - at) * 1000) for at in fired]
+    listed = dict.fromkeys(last.lstrip("+"), 0)
+    told = PushPull(status_ltimes=listed, events=(*events, event("x", 200)))
+
+    merges(a, told, now=now, join="+" in last)
+    assert received(a) == [at for at in fired if at > since] + [200] * (unknown is Skip.NO)
+
+    hears(a, event("x", 200), now=now)
+    assert received(a) == [200] * (unknown is Skip.UNLESS_GOSSIPED)
 
 
 # --- the size of the state -------------------------------------------------------------------
