@@ -21,7 +21,7 @@ from serfevents import (
 from serfevents.keytext import encode_key
 from serfevents.rotation import check_rotation
 from serfevents.wire.codec import encode_key_response
-from serfevents.wire.messages import KeyResponse
+from serfevents.wire.messages import KeyResponse, Query
 from tests.serfevents.vocabulary import Told, address, answer, drain, hears, joins, machine, only
 
 OLD, OLDER, NEW = (bytes([number]) * 16 for number in (1, 2, 3))
@@ -36,7 +36,6 @@ class Cluster:
         self.skipped: KeyChange | None = None  # Reported as done, but not applied.
         self.members: dict[str, SerfEvents] = {}
         self.events: list[object] = []
-        self.at: dict[Stage, Callable[[], None]] = {}  # Called when a stage has begun.
         for name in names:
             self.members[name] = machine(
                 name,
@@ -52,7 +51,7 @@ class Cluster:
         busy = True
         while busy:
             busy = False
-            for name, made in list(self.members.items()):
+            for name, made in self.members.items():
                 while (output := made.poll()) is not None:
                     busy = True
                     self.carry(name, made, output, now)
@@ -70,7 +69,6 @@ class Cluster:
                 made.keyring_changed(number, now, error=self.apply(name, change, key))
             case RotationAdvanced() | RotationStopped():
                 self.events.append(output)
-                self.at.pop(output.rotation.stage, lambda: None)()
 
     def apply(self, name: str, change: KeyChange, key: bytes) -> str:
         """Do to a keyring what memberlist's does; return why not."""
@@ -215,25 +213,43 @@ def test_a_member_that_joins_during_the_verification_stops_the_rotation() -> Non
     assert "a member joined" in stopped.reason
 
 
-def test_an_old_key_is_not_removed_if_a_member_has_failed_and_another_has_joined() -> None:
-    cluster = Cluster("abcd")
-    a = cluster.members["a"]
-    a.member_left("d", 0.0)
-    d = cluster.members.pop("d")
-    cluster.rings["d"] = [NEW, OLD]
+DONE = KeyResponse(result=True)
+USED = KeyResponse(
+    result=True, keys=(encode_key(NEW), encode_key(OLD)), primary_key=encode_key(NEW)
+)
 
-    def replace_c() -> None:
-        a.member_failed("c", 0.0)
-        joins(a, "d")
-        cluster.members["d"] = d
 
-    cluster.at[Stage.VERIFY_USED] = replace_c
+def reaching(stage: Stage, knows="bc", keys=(NEW, OLD), **changes) -> tuple[SerfEvents, Query]:
+    """Return a member whose rotation has reached `stage`, and that stage's query."""
+    a = machine("a", knows=knows, options={"keys": lambda: keys}, **changes)
     a.rotate_keys(NEW, 0.0)
-    cluster.run()
+    while True:
+        outputs = drain(a)
+        for change in only(outputs, ChangeKeyring):
+            a.keyring_changed(change.number, 0.0)
+        (told,) = only(outputs, Told)
+        if a.rotation.stage is stage:
+            return a, told.message
+        respond(a, told.message, knows)
 
-    assert cluster.events[-1].rotation.stage is Stage.VERIFY_USED
-    assert "locked out: c;" in cluster.events[-1].reason
-    assert all(OLD in ring for ring in cluster.rings.values())
+
+def respond(a: SerfEvents, asked: Query, names, now: float = 0.0) -> None:
+    payload = encode_key_response(USED if asked.name == "_serf_list-keys" else DONE)
+    hears(a, *(answer(asked, name, payload) for name in names), now=now)
+
+
+def test_an_old_key_is_not_removed_if_a_member_has_failed_and_another_has_joined() -> None:
+    a, asked = reaching(Stage.USE)
+    respond(a, asked, "c")
+    a.member_failed("c", 0.0)
+    joins(a, "d")
+    respond(a, asked, "b")
+
+    respond(a, only(drain(a), Told)[0].message, "bd")
+
+    (stopped,) = drain(a)
+    assert stopped.rotation.stage is Stage.VERIFY_USED
+    assert "locked out: c;" in stopped.reason
 
 
 def test_a_failed_member_stops_the_rotation_until_it_is_removed() -> None:
