@@ -2,7 +2,7 @@
 
 This module contains the state machine's public methods, which validate their arguments and delegate
 to other modules. The protocol rules are in membership.py (member states), detector.py (probes),
-dissemination.py (gossip), exchange.py (streams) and healing.py (lost members).
+dissemination.py (gossip), exchange.py (streams), joins.py (joins) and healing.py (lost members).
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ from memberlist.errors import DecodeError, NotRunning, PayloadTooLarge, UnknownM
 from memberlist.exchange import Exchanges
 from memberlist.healing import Healer
 from memberlist.inbox import Inbox
+from memberlist.joins import Joins
 from memberlist.members import MemberTable
 from memberlist.membership import Membership
 from memberlist.node import INCARNATION_MAX, SUSPECT, Address, Node, is_resolved
@@ -231,17 +232,16 @@ class Memberlist:
             core,
             table,
             self._membership,
+            self._detector,
             transport=self._transport,
             keyring=keyring,
             entropy=entropy,
             user_state=user_state,
-            ask=self._ask_twice,
-            stream_ping_ended=self._detector.stream_ping_ended,
-            next_answer=self._detector.next_answer,
-            contacted=self._contacted,
             announce=self._announce_to,
         )
-        self._healer = Healer(core, table, ask=self._ask_once, contact=self._exchanges.contact)
+        self._streams = self._exchanges.streams
+        self._joins = Joins(core, self._exchanges, ask=self._ask_twice, contacted=self._contacted)
+        self._healer = Healer(core, table, ask=self._ask_once, contact=self._joins.contact)
         self._handlers = Inbox(core, packets, self._membership, self._detector).handlers
 
     # --- queries -----------------------------------------------------------------------------
@@ -328,7 +328,7 @@ class Memberlist:
             "next_timeout": self.next_timeout(),
             "timers": len(self._core.timers),
             "pings_waiting": self._detector.pending,
-            "streams_open": self._exchanges.open_count,
+            "streams_open": len(self._streams),
             "membership_queue": self._news.membership_count,
             "user_queue": self._news.user_count,
             "remembered": list(self._healer.remembered),
@@ -344,7 +344,7 @@ class Memberlist:
         self._news.check_invariants()
         self._membership.check_invariants()
         self._detector.check_invariants()
-        self._exchanges.check_invariants()
+        self._streams.check_invariants()
         if self._messages is not None:
             self._messages.check_invariants()
         if self._core.state is not None:
@@ -421,7 +421,7 @@ class Memberlist:
         check_bytes(data, "data")
         self._advance(now)
         if not self._over:
-            self._messages.receive(data, self._receive_packet, self._exchanges)
+            self._messages.receive(data, self._receive_packet, self._streams)
 
     def _receive_packet(self, data: bytes, source: Address) -> None:
         core = self._core
@@ -451,12 +451,12 @@ class Memberlist:
         self._advance(now)
         if self._over:
             return -1
-        return self._exchanges.accepted(source)
+        return self._streams.accepted(source)
 
     def stream_opened(self, stream: int, now: float) -> None:
         """Record that an outbound stream is connected; emit `SendStream` to send the request."""
         self._advance(now)
-        self._exchanges.opened(stream)
+        self._streams.opened(stream)
 
     def stream_received(self, stream: int, data: bytes, now: float) -> None:
         """Process the next bytes received on a stream; `data` need not be a whole message.
@@ -467,7 +467,7 @@ class Memberlist:
         if type(data) is not bytes:
             raise TypeError(f"data must be bytes, not {type(data).__name__}")
         self._advance(now)
-        self._exchanges.received(stream, data)
+        self._streams.received(stream, data)
 
     def stream_closed(self, stream: int, now: float, *, error: str = "") -> None:
         """Record that a stream ended: the peer's EOF, a reset, or a failed connect.
@@ -477,7 +477,7 @@ class Memberlist:
         """
         check_type(error, str, "error")
         self._advance(now)
-        self._exchanges.closed(stream, error)
+        self._streams.closed(stream, error)
 
     # --- inputs from the application ---------------------------------------------------------
 
@@ -517,14 +517,14 @@ class Memberlist:
         self._require_running()
         seeds = check_seeds(seeds, self._check_peer)
         names = check_names(names, seeds)
-        self._exchanges.require_room()
+        self._streams.require_room()
         self._advance(now)
         if remember and names:
             for name, address in zip(names, seeds, strict=True):
                 self._healer.remember(name, address)
         elif remember:
             self._healer.add_seeds(seeds)
-        return self._exchanges.join(seeds, names)
+        return self._joins.join(seeds, names)
 
     def leave(self, now: float, *, timeout: float = 5.0) -> None:
         """Announce that this member is leaving.
@@ -756,7 +756,7 @@ class Memberlist:
             return 0
         if node is None:
             raise ValueError("a reliable message must be addressed by member name")
-        self._exchanges.require_room()
+        self._streams.require_room()
         self._advance(now)
         return self._exchanges.message(node, payload)
 
@@ -819,7 +819,8 @@ class Memberlist:
         self._over = True
         if self._core.state is not None:
             self._core.state.stop()
-        self._exchanges.stop()
+        self._joins.stop()
+        self._streams.stop()
         self._detector.stop()
         self._news.stop()
         self._membership.stop()

@@ -52,7 +52,7 @@ UNKNOWN_SENDER: Final = ("", 0)
 class Streams(Protocol):
     """The interface that is notified when a stream is accepted, receives data or is closed.
 
-    `Exchanges` implements this interface.
+    `StreamTable` implements this interface.
     """
 
     def accepted(self, source: Address) -> int:

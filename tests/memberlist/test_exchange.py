@@ -22,7 +22,8 @@ from memberlist import (
     StreamRejected,
     UserStateReceived,
 )
-from memberlist.exchange import JOIN_CONCURRENCY, push_pull_scale
+from memberlist.exchange import push_pull_scale
+from memberlist.joins import JOIN_CONCURRENCY
 from memberlist.node import DEAD, LEFT, SUSPECT
 from memberlist.wire.messages import Ack, ErrorReply, PushPull, UserMessage
 from memberlist.wire.streams import encode_push_pull

@@ -36,7 +36,7 @@ def test_every_event_is_explained() -> None:
 
 
 def test_every_reason_for_a_rejection_is_explained_and_exists() -> None:
-    given = r'(?:DecodeError|reject|_fail)\((?:[\w.]+, )?f?"([a-z-]+)"'
+    given = r'(?:DecodeError|reject|fail)\((?:[\w.]+, )?f?"([a-z-]+)"'
     returned = r'return "([a-z]+-[a-z-]+)"'
     source = "\n".join(path.read_text() for path in PACKAGE.rglob("*.py"))
     reasons = set(re.findall(given, source)) | set(re.findall(returned, source))
