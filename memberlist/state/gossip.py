@@ -14,8 +14,7 @@ proof, and so never goes back.
 **Without UDP.** The ack of a TCP ping carries the hash, and the responses to a stream use streams.
 
 **Other implementations.** A packet is a nack for sequence number 0 with trailing bytes, which
-HashiCorp's memberlist ignores without logging. Only responses use streams. A peer of 0.4 cannot
-send pieces, so it gets a `Request`, and answers with one message.
+HashiCorp's memberlist ignores without logging. Only responses use streams.
 
 Source: Demers et al., "Epidemic Algorithms for Replicated Database Maintenance"; van Renesse et
 al., "Efficient Reconciliation and Flow Control for Anti-Entropy Protocols".
@@ -43,7 +42,6 @@ from memberlist.state.absence import Absence
 from memberlist.state.copies import Copies, Copy, hash64
 from memberlist.state.messages import (
     BUCKETS,
-    PIECES,
     REPLACED_MAX,
     VERSION_MAX,
     Delta,
@@ -61,15 +59,14 @@ from memberlist.state.messages import (
     encode_deltas,
     encode_digest,
     encode_piece,
-    encode_request,
     encode_stamp,
     encode_summary,
 )
-from memberlist.state.transfers import BACKOFF_MAX, BUSY, Downloads, Uploads
+from memberlist.state.transfers import BUSY, Downloads, Uploads
 from memberlist.timers import Timer
 
-#: A response takes no further delta beyond this many bytes.
-BATCH_SIZE: Final = 2 << 20
+#: A message of this many bytes is accepted even if `state_size_max` is small.
+RECEIVED_SIZE_MIN: Final = 2 << 20
 #: A digest takes no further bucket beyond this many stamps.
 STAMPS_MAX: Final = 2048
 #: The number of members that greet a new member, on average.
@@ -115,11 +112,9 @@ class StateGossip:
         self._rumours: OrderedDict[str, _Rumour] = OrderedDict()
         # Members that may take part, but of which no state is known.
         self._ungreeted: dict[str, None] = {}
-        # For each state in a `Request`: when to repeat it, that pause, and whether to forward it.
-        self._requested: dict[str, tuple[float, float, bool]] = {}
         self._refused: dict[str, None] = {}
         self._round_timer: Timer | None = None
-        self._received_max = max(2 * self._size_max, BATCH_SIZE) + _HEADERS
+        self._received_max = max(2 * self._size_max, RECEIVED_SIZE_MIN) + _HEADERS
         room = max(min(self._received_max, self._message_max - _HEADERS), 256)
         self._uploads = Uploads(core, room, self._encode_wanted)
         self._downloads = Downloads(core, exchanges, self.copies, room, self._apply)
@@ -197,7 +192,7 @@ class StateGossip:
 
     def prune(self) -> None:
         self._round_timer = None
-        for name in (*self.copies.owners, *self._ungreeted, *self._requested, *self._refused):
+        for name in (*self.copies.owners, *self._ungreeted, *self._refused):
             if self._table.get(name) is None:
                 self.forgotten(name)
 
@@ -208,7 +203,7 @@ class StateGossip:
 
     def forgotten(self, name: str) -> None:
         self.copies.drop(name)
-        for table in (self._rumours, self._ungreeted, self._requested, self._refused):
+        for table in (self._rumours, self._ungreeted, self._refused):
             table.pop(name, None)
         self._downloads.forgotten(name)
         self._absence.forgotten(name)
@@ -222,7 +217,7 @@ class StateGossip:
         try:
             if len(data) > self._received_max:
                 raise DecodeError("too-large", f"member state of {len(data)} bytes")  # noqa: TRY301
-            sender, message, capabilities = decode(data)
+            sender, message = decode(data)
         except DecodeError as error:
             self._core.reject(source, error.reason, str(error))
             return b""
@@ -234,20 +229,16 @@ class StateGossip:
         elif peer is not None:
             self._own()
             self._absence.heard(sender)
-            has_pieces = bool(capabilities & PIECES)
-            self._stream_peer = sender if is_stream and has_pieces else ""
-            self._handle(peer, message, has_pieces=has_pieces)
+            self._stream_peer = sender if is_stream else ""
+            self._handle(peer, message)
             self._stream_peer = ""
         return b""
 
-    def _handle(self, peer: Node, message: Message | None, *, has_pieces: bool) -> None:
+    def _handle(self, peer: Node, message: Message | None) -> None:
         sender = peer.name
         match message:
             case Summary(hashes):
                 self._on_summary(sender, hashes)
-                return
-            case Request(wants):
-                self._on_request(sender, wants)
                 return
             case Digest(is_rumour):
                 lacking = self._on_digest(sender, message)
@@ -259,11 +250,8 @@ class StateGossip:
                 return
         if lacking and not is_rumour:
             self._offered_at = self._core.now
-        if has_pieces:
-            is_stream = sender == self._stream_peer
-            self._downloads.offer(peer, lacking, is_rumour=is_rumour, is_stream=is_stream)
-        else:
-            self._request(sender, lacking, is_rumour=is_rumour)
+        is_stream = sender == self._stream_peer
+        self._downloads.offer(peer, lacking, is_rumour=is_rumour, is_stream=is_stream)
 
     # --- sending
 
@@ -465,17 +453,6 @@ class StateGossip:
             self._report(last)
         return stamp.version > last.version
 
-    def _request(self, sender: str, stamps: Iterable[Stamp], *, is_rumour: bool) -> None:
-        core, interval, wants = self._core, self._core.config.state_sync_interval, []
-        for stamp in stamps:
-            until, pause, _ = self._requested.get(stamp.owner, (-inf, interval, False))
-            if until <= core.now and stamp.owner not in self._downloads.offers:
-                pause = min(2 * pause, BACKOFF_MAX * interval)
-                self._requested[stamp.owner] = core.now + pause, pause, is_rumour
-                wants.append(self.copies.want(stamp.owner))
-        if wants:
-            self._send(sender, encode_request(core.name, wants), is_response=True)
-
     def _encode_wanted(self, want: Want) -> bytes | None:
         """Return the delta for a requester; None without a copy that it could accept."""
         owner, generation, since = want
@@ -486,18 +463,6 @@ class StateGossip:
             return None
         known = min(since, copy.stamp.version) if generation == copy.stamp.generation else 0
         return encode_delta(copy.delta(known))
-
-    def _on_request(self, sender: str, wants: tuple[Want, ...]) -> None:
-        parts: list[bytes] = []
-        room = min(BATCH_SIZE, self._message_max - _HEADERS)
-        for part in filter(None, map(self._encode_wanted, {it.owner: it for it in wants}.values())):
-            room -= len(part)
-            if parts and room < 0:
-                break
-            parts.append(part)
-        if parts:
-            message = encode_deltas(self._core.name, parts, is_rumour=False)
-            self._send(sender, message, is_response=True)
 
     def _apply(self, sender: str, delta: Delta, *, is_rumour: bool) -> bool:
         """Apply a delta if it is new; return False if earlier changes are missing."""
@@ -519,8 +484,7 @@ class StateGossip:
             return True
         self.copies.apply(delta)
         self._refused.pop(stamp.owner, None)
-        *_, was_rumour = self._requested.pop(stamp.owner, (0.0, 0.0, False))
-        if is_rumour or was_rumour:
+        if is_rumour:
             self._spread(stamp.owner, known)
         return True
 
@@ -528,5 +492,5 @@ class StateGossip:
         self.copies.check_invariants()
         self._downloads.check_invariants()
         assert self._rumours.keys() <= set(self.copies.owners)
-        for names in (self.copies.owners, self._ungreeted, self._requested, self._refused):
+        for names in (self.copies.owners, self._ungreeted, self._refused):
             assert all(self._table.get(name) is not None for name in names)

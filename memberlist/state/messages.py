@@ -2,7 +2,7 @@
 
 A message is `STATE_PREFIX`, a kind byte, the sender's name and the body. Integers are big-endian,
 a string has a 16-bit length, and a list has a 32-bit count. A receiver ignores unknown kinds and
-trailing bytes. Since 0.5, a summary, a digest and deltas end with a byte of capability flags.
+trailing bytes. A summary, a digest and deltas end with a byte of capability flags.
 """
 
 from __future__ import annotations
@@ -22,11 +22,9 @@ REPLACED_MAX: Final = 8
 #: A version that no state reaches. An owner that hears of it starts a new generation.
 VERSION_MAX: Final = 2**64 - 1
 
-#: The capability to answer a `Fetch`.
-PIECES: Final = 1
-
 _SUMMARY, _DIGEST, _REQUEST, _DELTAS, _FETCH, _PIECE = range(6)
-_CAPABILITIES: Final = bytes([PIECES])
+#: The one flag says that the sender answers a `Fetch`. Peers of 1.4 fetch only if it is set.
+_CAPABILITIES: Final = b"\x01"
 _DELETED: Final = 2**32 - 1  # in place of a value's length
 
 _U8, _U16, _U32, _U64 = Struct(">B"), Struct(">H"), Struct(">I"), Struct(">Q")
@@ -81,6 +79,8 @@ class Digest(NamedTuple):
 
 
 class Request(NamedTuple):
+    """Asks whether an owner still has member state; see absence.py."""
+
     wants: tuple[Want, ...]
 
 
@@ -241,9 +241,6 @@ class _Reader:
     def wants(self) -> tuple[Want, ...]:
         return tuple(Want(self.text(), *self.numbers(_PAIR)) for _ in self.items())
 
-    def capabilities(self) -> int:
-        return self.number(_U8) if self._at < len(self._data) else 0
-
     def body(self, kind: int) -> Message | None:  # noqa: PLR0911 - one for each kind
         if kind == _SUMMARY:
             hashes = tuple(self.number(_U64) for _ in self.items())
@@ -265,8 +262,8 @@ class _Reader:
         return None
 
 
-def decode(data: bytes) -> tuple[str, Message | None, int]:
-    """Return the sender's name, the message (None if its kind is unknown) and the capabilities.
+def decode(data: bytes) -> tuple[str, Message | None]:
+    """Return the sender's name and the message, which is None if its kind is unknown.
 
     Raises:
         DecodeError: The reason is `bad-member-state`.
@@ -274,7 +271,7 @@ def decode(data: bytes) -> tuple[str, Message | None, int]:
     reader = _Reader(data, len(STATE_PREFIX))
     try:
         kind = reader.number(_U8)
-        return reader.text(), reader.body(kind), reader.capabilities()
+        return reader.text(), reader.body(kind)
     except (StructError, ValueError) as error:
         raise DecodeError("bad-member-state", str(error)) from None
 

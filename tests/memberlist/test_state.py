@@ -21,8 +21,9 @@ from memberlist import (
     StreamRejected,
 )
 from memberlist.state import copies, gossip, messages
-from memberlist.state.messages import VERSION_MAX, Delta, Entry, Stamp, Want
+from memberlist.state.messages import VERSION_MAX, Delta, Entry, Fetch, Stamp, Want
 from memberlist.wire.messages import STATE_PREFIX
+from memberlist.wire.streams import encode_user_message
 from tests.memberlist.state_pool import Pool, play
 from tests.strategies import mangled
 
@@ -37,6 +38,15 @@ def started(count=3, **options):
 
 def deliver(pool, to, message, sender="n2"):
     pool.cluster.call(to, "receive_datagram", message, pool.cluster.address(sender))
+
+
+def fetch(pool, to, *wants):
+    deliver_on_stream(pool, to, messages.encode_fetch("n2", Fetch(wants, 1000, 0, 0)))
+
+
+def deliver_on_stream(pool, to, message):
+    stream = pool.cluster.call(to, "stream_accepted", pool.cluster.address("n2"))
+    pool.cluster.call(to, "stream_received", stream, encode_user_message(message))
 
 
 def rumour(delta, sender="n2"):
@@ -311,8 +321,8 @@ def test_a_peer_reports_generations_that_it_cannot_order():
     own = copy_of(pool, "n1", "n1")
     whole = own.delta(0)
 
-    deliver(pool, "n3", messages.encode_request("n2", [Want("n1", 5, 1), Want("nobody", 0, 0)]))
-    deliver(pool, "n1", messages.encode_request("n2", [Want("n1", 7, 1)]))
+    fetch(pool, "n3", Want("n1", 5, 1), Want("nobody", 0, 0))
+    fetch(pool, "n1", Want("n1", 7, 1))
     deliver(pool, "n3", rumour(whole._replace(stamp=whole.stamp._replace(generation=9))))
     pool.run(2.0)
 
@@ -328,7 +338,7 @@ def test_conflicts_about_a_failed_owner_are_left_unresolved():
     pool.run(2.0)
     before = pool.cluster.messages
 
-    deliver(pool, "n3", messages.encode_request("n2", [Want("n1", 5, 1)]))
+    fetch(pool, "n3", Want("n1", 5, 1))
 
     assert pool.cluster.messages == before
 
@@ -407,7 +417,7 @@ def test_responses_use_a_bounded_number_of_streams():
     pool.run(1.0)
 
     for _ in range(100):
-        deliver(pool, "n1", messages.encode_request("n2", [Want("n1", 0, 0)]))
+        deliver_on_stream(pool, "n1", messages.encode_summary("n2", [0]))
 
     assert pool.cluster.machine("n1").dump()["streams_open"] == 16
 

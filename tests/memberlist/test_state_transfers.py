@@ -1,4 +1,4 @@
-"""Member state over slow links, without UDP, and with peers that have no pieces or no state."""
+"""Member state over slow links, without UDP, and with peers of the last release or no state."""
 
 from random import Random
 
@@ -14,7 +14,7 @@ from memberlist import (
     SendDatagram,
     StreamRejected,
 )
-from memberlist.state import absence, messages, transfers
+from memberlist.state import messages, transfers
 from memberlist.state.copies import hash64
 from memberlist.state.messages import Fetch, Piece, Want
 from memberlist.wire.messages import STATE_PREFIX
@@ -364,25 +364,7 @@ def test_a_member_without_state_reports_no_state_message_to_its_application():
     assert seen(pool, MessageReceived) == []
 
 
-# --- peers of 0.4
-
-
-def test_a_peer_without_pieces_is_asked_for_whole_states_with_backoff(monkeypatch):
-    monkeypatch.setattr(messages, "_CAPABILITIES", b"")
-    monkeypatch.setattr(absence, "CHECK_EVERY", 1000)
-    monkeypatch.setattr("memberlist.state.gossip.BATCH_SIZE", 15_000)
-    monkeypatch.setattr(transfers.Uploads, "serve", None)
-    pool, requests = filled(10_000, 10_000, 10_000), []
-    join(pool)
-    settle(pool)
-
-    monkeypatch.setattr(
-        "memberlist.state.gossip.StateGossip._on_request", lambda *args: requests.append(args[1])
-    )
-    pool.write("n1", "k", bytes(5000))
-    pool.run(60.0)
-
-    assert 4 <= requests.count("n2") <= 7
+# --- the last release
 
 
 class Released:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 import shoal
-from memberlist.state import gossip, messages
+from memberlist.state import transfers
 from raft.groups.changes.transfers import MoveQueue, SnapshotQueue
 from raft.server import progress, snapshot_sending, window
 from raft.testing import GroupChaos
@@ -22,12 +22,13 @@ def test_member_state_crosses_random_links(seed):
 
 
 def send_whole_states(patch):
-    patch.setattr(messages, "_CAPABILITIES", b"")
+    patch.setattr(transfers._Source, "piece", property(lambda _: 1 << 30, lambda *_: None))
+    patch.setattr(transfers, "TRANSFERS_MAX", 1000)
 
 
 def send_whole_states_without_backoff(patch):
     send_whole_states(patch)
-    patch.setattr(gossip, "BACKOFF_MAX", 1)
+    patch.setattr(transfers, "BACKOFF_MAX", 1)
 
 
 def finds(run, seeds, pattern):
