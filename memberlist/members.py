@@ -19,10 +19,8 @@ from random import Random
 from typing import Final
 
 from memberlist.node import ALIVE, DEAD, LEFT, SUSPECT, Node
-from memberlist.rosters import OwnNames, Records, Roster, SharedNames
+from memberlist.rosters import Records, Roster
 
-#: The size from which a table keeps the names of its roster as indexes, to save memory.
-_SHARED_FROM: Final = 1024
 _kind: Final = attrgetter("versions", "state")
 
 
@@ -57,11 +55,7 @@ class MemberTable:
         self.get: Callable[[str], Node | None] = self._records.__getitem__
         self._rng = rng
         # Invariant: contains each name in the table once, plus the names in `_gone`.
-        self._probe_order: OwnNames | SharedNames = (
-            SharedNames(directory)
-            if len(directory.names) >= _SHARED_FROM
-            else OwnNames(directory.names)
-        )
+        self._probe_order = list(directory.by_name)
         self._size = len(self._probe_order)
         self._gone: set[str] = set()
         self._cursor = 0
@@ -159,7 +153,7 @@ class MemberTable:
         self._gone.add(name)
         if len(self._gone) > 64 + self._size:
             self._cursor = sum(other in self for other in islice(self._probe_order, self._cursor))
-            self._probe_order = OwnNames(other for other in self._probe_order if other in self)
+            self._probe_order = [other for other in self._probe_order if other in self]
             self._gone.clear()
 
     def next_probe(self) -> Node | None:
@@ -174,7 +168,9 @@ class MemberTable:
             size = len(order)
             if index >= size:
                 index = self._cursor = 0
-            name = order.exchange(index, index + floor(self._rng.random() * (size - index)))
+            pick = index + floor(self._rng.random() * (size - index))
+            name = order[pick]
+            order[pick], order[index] = order[index], name
             node = self._records[name]
             if node is not None:
                 self._cursor = index + 1
@@ -182,9 +178,8 @@ class MemberTable:
                     return node
             else:
                 self._gone.discard(name)
-                order.drop(index)
-                if order.has_many_unshared:
-                    self._probe_order = OwnNames(order)
+                order[index] = order[-1]
+                order.pop()
             # The rest of this round plus one whole round visits every member.
             limit = limit or 2 * size
             skipped += 1

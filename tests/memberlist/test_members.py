@@ -147,28 +147,6 @@ def test_every_order_of_a_round_is_as_likely() -> None:
     assert all(850 < count < 1150 for count in counts.values())
 
 
-def test_tables_that_share_an_order_probe_as_if_each_had_its_own(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Tables share a large roster's probe order, and copy it after enough changes."""
-
-    def history(shared_from: int) -> list[object]:
-        monkeypatch.setattr("memberlist.members._SHARED_FROM", shared_from)
-        roster = Roster(node(f"n{index}") for index in range(200))
-        tables = [MemberTable(node("a"), roster, random.Random(seed)) for seed in range(3)]
-        seen: list[object] = []
-        for step in range(90):
-            for members in tables:
-                seen += [probes(members, 1), names(members.sample(3))]
-                if step % 9 == 0:
-                    members.remove(f"n{step}")
-                    members.store(node(f"new{step}"), 1.0)
-                members.check_invariants()
-        return seen
-
-    assert history(shared_from=1) == history(shared_from=1000)
-
-
 def test_a_large_roster_costs_a_table_no_list_of_its_own() -> None:
     roster = Roster(node(f"n{index}") for index in range(2000))
 
