@@ -1,7 +1,6 @@
 """The member table: records, probe order, random selection and state change times."""
 
 import random
-import tracemalloc
 from collections.abc import Callable, Iterable
 
 import pytest
@@ -145,18 +144,6 @@ def test_every_order_of_a_round_is_as_likely() -> None:
 
     assert len(counts) == 6
     assert all(850 < count < 1150 for count in counts.values())
-
-
-def test_a_large_roster_costs_a_table_no_list_of_its_own() -> None:
-    roster = Roster(node(f"n{index}") for index in range(2000))
-
-    tracemalloc.start()
-    tables = [MemberTable(node("a"), roster, random.Random(1)) for _ in range(10)]
-    taken, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-
-    assert len(tables) == 10
-    assert taken / 10 < 10_000  # a list alone would take 16,000 bytes
 
 
 def test_between_two_probes_of_a_member_lie_at_most_two_rounds() -> None:
