@@ -20,6 +20,9 @@ PROTOCOL_VERSION_MAX: Final = 5
 #: The hard size limit of a user event, in bytes. Source: serf/serf.go UserEventSizeLimit.
 USER_EVENT_SIZE_MAX: Final = 9 * 1024
 
+#: The default `state_size_max`. Source: memberlist/net.go maxPushStateBytes.
+STATE_SIZE_MAX: Final = 20 << 20
+
 _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
@@ -120,7 +123,9 @@ class Config:
             clock that has advanced is saved.
         snapshot: Whether to emit `Remember` outputs, which ask the caller to append a record to the
             snapshot file.
-        state_size_max: Maximum size of a peer's push/pull state; a larger state is rejected.
+        state_size_max: Maximum size of a peer's push/pull state. A larger state is reported in
+            `PayloadRejected`, and only its Lamport clocks are merged. Events take at most half of
+            this size in this member's own state, or 2 MiB with the default.
         ltime_jump_max: Maximum amount by which a received Lamport time may exceed the local clock.
             A message with a larger time is rejected. Without this limit, one message could advance
             every member's clock to its 64-bit maximum.
@@ -165,7 +170,7 @@ class Config:
     name_conflict_vote: bool = field(default=True, validator=_flag)
     remember_interval: float = field(default=0.5, validator=_seconds())
     snapshot: bool = field(default=False, validator=_flag)
-    state_size_max: int = field(default=4 << 20, validator=_count(1 << 10, 1 << 30))
+    state_size_max: int = field(default=STATE_SIZE_MAX, validator=_count(1 << 10, 1 << 30))
     ltime_jump_max: int = field(default=1 << 48, validator=_count(1, 1 << 63))
     recent_payloads_max: int = field(default=4096, validator=_count(0, 1 << 24))
     counted_names_max: int = field(default=256, validator=_count(0, 1 << 20))

@@ -433,6 +433,8 @@ class Left:
 class PayloadRejected:
     """Input from a peer, such as a Serf message or a part of one, was dropped.
 
+    A reason that begins with `own-` means that this member's own data did not reach its peers.
+
     Attributes:
         source: The sender, or None if unknown. This is normally the `source` argument that the
             caller passed with the payload.

@@ -71,7 +71,7 @@ from serfevents.stats import Stats
 from serfevents.tags import encode_tags
 from serfevents.user_events import UserEvents
 from serfevents.wire.messages import MessageType, PushPull, Query
-from serfevents.wire.states import decode_state, encode_state
+from serfevents.wire.states import decode_clocks, decode_state, encode_shortened, encode_state
 
 _T = TypeVar("_T")
 
@@ -283,25 +283,42 @@ class SerfEvents:
         entry = self._table.get(check_text(name, "name"))
         return None if entry is None else entry.member
 
-    def state(self, join: bool = False, *, at: float | None = None) -> bytes:  # noqa: ARG002
+    def state(
+        self,
+        join: bool = False,  # noqa: ARG002
+        *,
+        at: float | None = None,
+        size_max: int | None = None,
+    ) -> bytes:
         """Return the encoded Serf state that memberlist sends as `user_state` in a push/pull.
 
-        The call has no side effects. Complexity: O(members + buffered events).
+        Without `size_max`, the call has no side effects. Complexity: O(members + buffered events).
 
         Args:
             join: Ignored; memberlist passes it.
             at: The current time, for the events' ages. The default is the time of the last input.
+            size_max: The most bytes that memberlist can send. A larger state omits the members that
+                have left, or if necessary all but the Lamport clocks and this member. The omission
+                is reported in a `PayloadRejected` with the reason `own-state-too-large`.
         """
         if at is not None:
             check_time(at)
-        now = self._core.now if at is None else max(at, self._core.now)
+        if size_max is not None:
+            check_type(size_max, int, "size_max")
+        core = self._core
         state = PushPull(
-            event_ltime=self._core.event_clock.time,
-            events=self._events.recent(now),
-            query_ltime=self._core.query_clock.time,
+            event_ltime=core.event_clock.time,
+            events=self._events.recent(core.now if at is None else max(at, core.now)),
+            query_ltime=core.query_clock.time,
         )
         self._membership.describe(state)
-        return encode_state(state)
+        data = encode_state(state)
+        if size_max is None or len(data) <= size_max:
+            return data
+        problem = f"this member's push/pull state has {len(data)} bytes; the limit is {size_max}"
+        data, omitted = encode_shortened(state, core.name, size_max)
+        core.reject(None, "own-state-too-large", f"{problem}, so it omits {omitted}")
+        return data
 
     def statistics(self) -> dict[str, str]:
         """Return the member counts, Lamport clocks, queue lengths and encryption status.
@@ -450,13 +467,12 @@ class SerfEvents:
     ) -> None:
         """Merge a peer's push/pull state; `join` is true if the exchange was part of a join.
 
-        Member statuses and user events have separate Lamport clocks, and are validated separately.
-        If the statuses are rejected because their Lamport time is too far ahead of the local clock
-        (`ltime-too-far`), the valid events are still merged.
+        A state that exceeds a limit of `Config`, or is malformed, causes `PayloadRejected`. Its
+        Lamport clocks are still merged, because peers would otherwise drop this member's events and
+        queries as too old. If only the member statuses are rejected, the events are merged too.
         """
         check_bytes(state, "state")
-        self._advance(now)
-        if self._stopped:
+        if not self._enter(now):
             return
         core = self._core
         config = core.config
@@ -467,24 +483,29 @@ class SerfEvents:
                 members_max=config.members_max,
                 events_size_max=config.event_buffer_size_max,
             )
-            self._membership.merge(decoded, source)
-            is_own_join = join and self._joins > 0
-            self._merge_events(decoded, source, is_own_join=is_own_join)
-            self._membership.prune_snapshot(is_own_join=is_own_join)
         except DecodeError as error:
             core.reject(source, error.reason, str(error))
+            clocks = decode_clocks(state)
+            self._membership.merge(clocks, source)
+            self._merge_clocks(clocks, source)
+            return
+        try:
+            self._membership.merge(decoded, source)
+        except DecodeError as error:
+            core.reject(source, error.reason, str(error))
+        self._merge_clocks(decoded, source)
+        is_own_join = join and self._joins > 0
+        since, unknown = self._history.classify(decoded, is_own_join=is_own_join)
+        self._events.merge(decoded, since, unknown, source)
+        self._membership.prune_snapshot(is_own_join=is_own_join)
 
-    def _merge_events(
-        self, state: PushPull, source: str | Address | None, *, is_own_join: bool
-    ) -> None:
+    def _merge_clocks(self, state: PushPull, source: str | Address | None) -> None:
         core = self._core
         # The peer's clock is one higher than the Lamport time of its newest message.
         if state.event_ltime:
             core.witness(core.event_clock, state.event_ltime - 1, source)
         if state.query_ltime:
             core.witness(core.query_clock, state.query_ltime - 1, source)
-        since, unknown = self._history.classify(state, is_own_join=is_own_join)
-        self._events.merge(state, since, unknown, source)
 
     def member_joined(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float

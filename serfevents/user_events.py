@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from serfevents.coalesce import NewestEvents, Window
-from serfevents.config import USER_EVENT_SIZE_MAX
+from serfevents.config import STATE_SIZE_MAX, USER_EVENT_SIZE_MAX
 from serfevents.core import Core, Source
 from serfevents.errors import PayloadTooLarge
 from serfevents.history import ANY_AGE, Skip
@@ -38,6 +38,9 @@ _EVENT: Final = Kind.EVENT
 
 #: Estimated bytes that an event costs in the buffer in addition to its name and payload.
 _OVERHEAD: Final = 64
+
+#: The default `state_size_max` of a peer that runs Shoal 1.4.
+_STATE_SIZE_MAX_1_4: Final = 4 << 20
 
 #: The largest age in a state, in milliseconds.
 _AGE_MAX: Final = 2**53
@@ -79,11 +82,12 @@ class EventBuffer:
         size: The estimated size of the buffered events in bytes.
     """
 
-    __slots__ = ("_slots", "_times", "ltime_min", "size", "size_max")
+    __slots__ = ("_oldest", "_slots", "_times", "ltime_min", "size", "size_max")
 
     def __init__(self, times: int, size_max: int, ltime_min: int = 0) -> None:
         self._times = times
         self._slots: dict[int, _Slot] = {}
+        self._oldest = 0  # No slot has an earlier Lamport time.
         self.size = 0
         self.size_max = size_max
         self.ltime_min = ltime_min
@@ -122,6 +126,7 @@ class EventBuffer:
             return FULL
         if slot is None:
             slot = self._slots[index] = _Slot(ltime)
+            self._oldest = min(self._oldest, ltime)
         slot.events[key] = event
         if fired_at is not None:
             slot.fired_at[key] = fired_at
@@ -193,10 +198,13 @@ class EventBuffer:
         The oldest events are evicted first. Eviction stops once `max(cost, size_max // 8)` bytes
         are free, or when no event older than `ltime` remains.
         """
+        if ltime <= self._oldest:  # Without this, each of a state's events would sort the slots.
+            return False
         goal = self.size_max - max(cost, self.size_max // 8)
         oldest = sorted((slot.ltime, index) for index, slot in self._slots.items())
         for time, index in oldest:
             if self.size <= goal or time >= ltime:
+                self._oldest = time
                 break
             self._drop(index)
             self.ltime_min = time + 1
@@ -212,6 +220,7 @@ class EventBuffer:
         for index, slot in self._slots.items():
             assert slot.ltime % self._times == index
             assert slot.events
+            assert slot.ltime >= self._oldest
 
 
 def _cost(event: UserEvent) -> int:
@@ -322,8 +331,10 @@ class UserEvents:
         """
         config = self._core.config
         size = config.event_buffer * (config.user_event_size_limit + _OVERHEAD)
-        size = min(size, config.state_size_max // 2)
-        events = self.buffer.newest(size, self._history_before)
+        accepted = config.state_size_max
+        if accepted == STATE_SIZE_MAX:
+            accepted = _STATE_SIZE_MAX_1_4
+        events = self.buffer.newest(min(size, accepted // 2), self._history_before)
         return tuple(self.buffer.with_age(event, now) for event in events)
 
     def set_replay(self, *, replay: bool) -> None:

@@ -1,8 +1,8 @@
 """Encoding and decoding of push/pull states.
 
-A peer's state is read value by value, and unknown fields are skipped without decoding them, which
-limits the time and memory that a malicious state can consume. This module is independent of how
-states are merged.
+Unknown fields are skipped without decoding them, and no container is built before its size has been
+checked. The number of decoded values therefore depends on the limits for members and events, not on
+the size of a malicious state. This module is independent of how states are merged.
 
 Four fields are Shoal extensions, which Serf ignores:
 
@@ -21,11 +21,13 @@ Source: serf/messages.go messagePushPull, serf/delegate.go LocalState.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from itertools import groupby
+from contextlib import suppress
+from itertools import groupby, islice
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgpack
+from attrs import evolve
 
 from serfevents.errors import DecodeError
 from serfevents.wire.dialect import (
@@ -36,6 +38,7 @@ from serfevents.wire.dialect import (
     encode_map,
     encode_text,
     encode_uint,
+    to_text,
 )
 from serfevents.wire.messages import MessageType, PushPull, UserEvent
 
@@ -45,6 +48,14 @@ _PUSH_PULL: Final = bytes([MessageType.PUSH_PULL])
 SLOTS_MAX: Final = 65536
 #: Maximum number of fields in one map.
 FIELDS_MAX: Final = 64
+#: The bytes that an event counts besides its name and payload. So does each field beyond those that
+#: Shoal writes, which are two in a slot and four in an event.
+_OVERHEAD: Final = 64
+
+_NOT_A_STRING: Final = "a name or payload in the push/pull state is not a string"
+_NOT_A_TIME: Final = "a Lamport time in the push/pull state is not an unsigned integer"
+
+_Fields: TypeAlias = Mapping[bytes, tuple[str, Callable[["_StateReader"], Any]]]
 
 _by_ltime = attrgetter("ltime")
 
@@ -64,15 +75,37 @@ def encode_state(state: PushPull) -> bytes:
         ("LTime", encode_uint(state.ltime)),
     ]
     if state.leaving:
-        fields.append(("LeavingMembers", encode_array(map(encode_text, state.leaving))))
+        fields.append(("LeavingMembers", _pack(state.leaving)))
     fields += [
-        ("LeftMembers", encode_array(map(encode_text, state.left))),
+        ("LeftMembers", _pack(state.left)),
         ("QueryLTime", encode_uint(state.query_ltime)),
-        ("StatusLTimes", _encode_ltimes(state.status_ltimes)),
+        ("StatusLTimes", _pack(state.status_ltimes)),
     ]
     if state.staying:
-        fields.append(("StayingMembers", encode_array(map(encode_text, state.staying))))
+        fields.append(("StayingMembers", _pack(state.staying)))
     return _PUSH_PULL + encode_map(fields)
+
+
+def encode_shortened(state: PushPull, sender: str, size_max: int) -> tuple[bytes, str]:
+    """Encode a part of a state that exceeds `size_max`; also return what was omitted.
+
+    The clocks always remain. So does the sender, by which a receiver recognises its own cluster.
+    """
+    left = set(state.left) - {sender}
+    ltimes = {name: ltime for name, ltime in state.status_ltimes.items() if name not in left}
+    data = encode_state(_only(state, ltimes))
+    if len(data) <= size_max:
+        return data, "the members that have left"
+    least = evolve(_only(state, {sender: ltimes[sender]}), events=())
+    return encode_state(least), "the events and the other members"
+
+
+def _only(state: PushPull, ltimes: dict[str, int]) -> PushPull:
+    left, leaving, staying = (
+        tuple(name for name in names if name in ltimes)
+        for names in (state.left, state.leaving, state.staying)
+    )
+    return evolve(state, status_ltimes=ltimes, left=left, leaving=leaving, staying=staying)
 
 
 def _encode_slot(ltime: int, events: Iterable[UserEvent]) -> bytes:
@@ -88,8 +121,9 @@ def _encode_event(event: UserEvent) -> bytes:
     return encode_map(fields)
 
 
-def _encode_ltimes(ltimes: Mapping[str, int]) -> bytes:
-    return encode_map((name, encode_uint(ltime)) for name, ltime in ltimes.items())
+def _pack(members: tuple[str, ...] | dict[str, int]) -> bytes:
+    """Encode a value for each member in one call; the bytes are those of dialect.py."""
+    return bytes(msgpack.packb(members, use_bin_type=False, unicode_errors="surrogateescape"))
 
 
 def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_max: int) -> PushPull:
@@ -108,19 +142,28 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
     """
     if len(data) > size_max:
         raise DecodeError(
-            "too-large", f"the push/pull state has {len(data)} bytes; the limit is {size_max}"
+            "too-large", f"the push/pull state has {len(data)} bytes; state_size_max is {size_max}"
         )
     if data[:1] != _PUSH_PULL:
         raise DecodeError("unknown-type", "the message is not a push/pull state")
     reader = _StateReader(data, members_max, events_size_max)
     try:
-        return reader.read()
+        return reader.read(PushPull(), _FIELDS)
     except (ValueError, TypeError, msgpack.OutOfData) as error:
         raise DecodeError("malformed", str(error) or "the push/pull state is truncated") from None
 
 
+def decode_clocks(data: bytes) -> PushPull:
+    """Decode only the Lamport clocks of a state of any size; those that cannot be read are 0."""
+    state = PushPull()
+    with suppress(DecodeError, ValueError, TypeError, msgpack.OutOfData):
+        if data[:1] == _PUSH_PULL:
+            _StateReader(data, 0, 0).read(state, _CLOCKS)
+    return state
+
+
 class _StateReader:
-    """Decodes the Serf state that a peer sent in a push/pull, one msgpack value at a time."""
+    """Decodes the Serf state that a peer sent in a push/pull."""
 
     def __init__(self, data: bytes, members_max: int, events_size_max: int) -> None:
         self._data = data
@@ -130,13 +173,13 @@ class _StateReader:
         self._unpacker.feed(data)
         self._unpacker.skip()  # msgpack reads the type byte as a small integer.
 
-    def read(self) -> PushPull:
-        """Decode and return the whole push/pull state."""
-        state = PushPull()
+    def read(self, state: PushPull, fields: _Fields) -> PushPull:
+        """Decode `fields` into `state`, and return it. A repeated field is skipped."""
         if self._is_nil():
             return state
+        unread = dict(fields)
         for _ in range(self._fields()):
-            field = _FIELDS.get(self._raw())
+            field = unread.pop(self._raw(), None)
             if field is None:
                 self._unpacker.skip()
             elif not self._is_nil():
@@ -151,18 +194,36 @@ class _StateReader:
             value = self._unpacker.unpack()
         if type(value) is int and value >= 0:
             return value
-        raise DecodeError(
-            "bad-field", "a Lamport time in the push/pull state is not an unsigned integer"
-        )
+        raise DecodeError("bad-field", _NOT_A_TIME)
 
     def names(self) -> tuple[str, ...]:
-        count = self._count(self._unpacker.read_array_header())
-        return tuple(self._text() for _ in range(count))
+        return tuple(_as_names(self._scalars(self._count(self._unpacker.read_array_header()))))
 
     def ltimes(self) -> dict[str, int]:
         """Read a map from member names to Lamport times."""
-        count = self._count(self._unpacker.read_map_header())
-        return {self._text(): self.ltime() for _ in range(count)}
+        values = self._scalars(2 * self._count(self._unpacker.read_map_header()))
+        ltimes = values[1::2]
+        if not set(map(type, ltimes)) <= {int} or min(ltimes, default=0) < 0:
+            raise DecodeError("bad-field", _NOT_A_TIME)
+        return dict(zip(_as_names(values[::2]), ltimes, strict=True))
+
+    def _scalars(self, count: int) -> list[Any]:
+        """Read `count` values in one call; a nested value is rejected without being built."""
+        flat = msgpack.Unpacker(
+            unicode_errors="surrogateescape",
+            max_buffer_size=len(self._data),
+            max_array_len=0,
+            max_map_len=0,
+        )
+        flat.feed(memoryview(self._data)[self._unpacker.tell() :])
+        try:
+            values = list(islice(flat, count))
+        except ValueError:
+            raise DecodeError("bad-field", _NOT_A_STRING) from None
+        if len(values) < count:
+            raise msgpack.OutOfData
+        self._unpacker.read_bytes(flat.tell())
+        return values
 
     def events(self) -> tuple[UserEvent, ...]:
         events: list[UserEvent] = []
@@ -181,7 +242,7 @@ class _StateReader:
         """Read one slot of the event buffer (all events of one Lamport time) into `events`."""
         ltime = 0
         begun = len(events)
-        for _ in range(self._fields()):
+        for _ in range(self._counted_fields(2)):
             key = self._raw()
             if key == b"LTime":
                 ltime = self.ltime()
@@ -194,7 +255,7 @@ class _StateReader:
 
     def _event(self) -> UserEvent:
         event = UserEvent(0, "", b"")
-        for _ in range(0 if self._is_nil() else self._fields()):
+        for _ in range(0 if self._is_nil() else self._counted_fields(4)):
             key = self._raw()
             if key == b"Name":
                 event.name = self._text()
@@ -206,12 +267,21 @@ class _StateReader:
                 event.age = self._unpacker.unpack()
             else:
                 self._unpacker.skip()
-        self._events_room -= len(event.name) + len(event.payload) + 64
+        self._use_room(len(event.name) + len(event.payload) + _OVERHEAD)
+        return event
+
+    def _counted_fields(self, usual: int) -> int:
+        count = self._fields()
+        if count > usual:
+            self._use_room((count - usual) * _OVERHEAD)
+        return count
+
+    def _use_room(self, size: int) -> None:
+        self._events_room -= size
         if self._events_room < 0:
             raise DecodeError(
-                "too-large", "the events in the push/pull state exceed the size limit"
+                "too-large", "the events in the push/pull state exceed event_buffer_size_max"
             )
-        return event
 
     def _fields(self) -> int:
         """Read a map's field count, and reject a count above `FIELDS_MAX`.
@@ -230,7 +300,7 @@ class _StateReader:
         if count > self._members_max:
             raise DecodeError(
                 "too-large",
-                f"the push/pull state lists {count} members; the limit is {self._members_max}",
+                f"the push/pull state lists {count} members; members_max is {self._members_max}",
             )
         return count
 
@@ -256,24 +326,35 @@ class _StateReader:
         first = self._peek()
         if first == NIL[0] or 0xA0 <= first <= 0xBF or first in _RAW:
             return self._unpacker.unpack() or b""
-        raise DecodeError("bad-field", "a name or payload in the push/pull state is not a string")
+        raise DecodeError("bad-field", _NOT_A_STRING)
 
     def _text(self) -> str:
         return self._raw().decode("utf-8", "surrogateescape")
 
 
+def _as_names(values: list[Any]) -> list[str]:
+    if set(map(type, values)) <= {str}:
+        return values
+    if not set(map(type, values)) <= {str, bytes, type(None)}:
+        raise DecodeError("bad-field", _NOT_A_STRING)
+    return [it if type(it) is str else to_text(it, "a name") for it in values]
+
+
 #: First bytes of longer strings and bytes: bin8 to bin32, str8, raw16, raw32.
 _RAW: Final = (0xC4, 0xC5, 0xC6, 0xD9, 0xDA, 0xDB)
 
-_FIELDS: dict[bytes, tuple[str, Callable[[_StateReader], Any]]] = {
+_CLOCKS: Final[_Fields] = {
     b"LTime": ("ltime", _StateReader.ltime),
+    b"EventLTime": ("event_ltime", _StateReader.ltime),
+    b"QueryLTime": ("query_ltime", _StateReader.ltime),
+}
+_FIELDS: Final[_Fields] = {
+    **_CLOCKS,
     b"StatusLTimes": ("status_ltimes", _StateReader.ltimes),
     b"LeftMembers": ("left", _StateReader.names),
     b"LeavingMembers": ("leaving", _StateReader.names),
     b"StayingMembers": ("staying", _StateReader.names),
-    b"EventLTime": ("event_ltime", _StateReader.ltime),
     b"Events": ("events", _StateReader.events),
-    b"QueryLTime": ("query_ltime", _StateReader.ltime),
 }
 
 

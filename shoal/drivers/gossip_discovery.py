@@ -20,6 +20,7 @@ from serfevents import (
     Member,
     MembersChanged,
     NameConflictDecided,
+    PayloadRejected,
     PayloadTooLarge,
     RotationStopped,
     Status,
@@ -280,7 +281,7 @@ class GossipDiscovery:
             now = asyncio.get_running_loop().time()
             self._log.recurring((name, type(error)), f"`{name}` raised {error!r}", now, error)
 
-    def _report(self, event: object) -> None:
+    def _report(self, event: object) -> None:  # noqa: C901 - a table
         key, warning = type(event).__name__, ""
         match event:
             case memberlist.JoinFinished(contacted=0):
@@ -295,6 +296,8 @@ class GossipDiscovery:
                 warning = f"gossip with {event.source[0]} failed: {event.detail[:200]}"
             case memberlist.NameConflict(existing, other):
                 warning = f"{existing.address} and {other.address} both use the name {other.name!r}"
+            case PayloadRejected(reason="too-large" | "own-state-too-large" | "own-event-too-old"):
+                key, warning = event.reason, f"Serf dropped data: {event.detail}"
             case SnapshotFailed(reason):
                 warning = f"could not write the gossip snapshot: {reason}"
             case RotationStopped():

@@ -193,7 +193,9 @@ class SerfAgent(Routing):
             incarnation=incarnation,
             keyring=keyring,
             entropy=entropy,
-            user_state=lambda join: self.events.state(join, at=self._now),
+            user_state=lambda join: self.events.state(
+                join, at=self._now, size_max=config.user_state_size_max
+            ),
             accept=lambda node: (not validates_names or is_valid_name(node.name)) and accept(node),
             accept_merge=lambda others: self._fits(others) and accept_merge(others),
             known=known,

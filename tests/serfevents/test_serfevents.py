@@ -174,7 +174,7 @@ def test_an_invalid_payload_is_rejected_and_counted(payload: bytes, reason: str)
         (b"\x03\x80", "unknown-type"),
         (b"\x02", "malformed"),
         (b"\x02\x81\xacStatusLTimes\x81\xa1a\xff", "bad-field"),
-        (b"\x02" + bytes(5 << 20), "too-large"),
+        pytest.param(b"\x02" + bytes(20 << 20), "too-large", id="large"),
     ],
 )
 def test_an_invalid_state_is_rejected_and_counted(payload: bytes, reason: str) -> None:

@@ -1,14 +1,25 @@
 """Push/pull states: their contents, and the bounded cost of a malicious state."""
 
 import struct
+import sys
+import tracemalloc
+from contextlib import suppress
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from serfevents import DecodeError
+from serfevents.wire.dialect import encode_array, encode_map, encode_text, encode_uint
 from serfevents.wire.messages import PushPull, UserEvent
-from serfevents.wire.states import FIELDS_MAX, SLOTS_MAX, decode_state, encode_state, in_ltime_order
+from serfevents.wire.states import (
+    FIELDS_MAX,
+    SLOTS_MAX,
+    decode_clocks,
+    decode_state,
+    encode_state,
+    in_ltime_order,
+)
 from tests.serfevents.vocabulary import event
 
 
@@ -103,6 +114,7 @@ def test_nil_is_nothing_at_any_level() -> None:
         (b"\x02\x81\xa5LTime\xff", "bad-field"),
         (b"\x02\x81\xa5LTime\xd0\xff", "bad-field"),
         (b"\x02\x81\xabLeftMembers\x91\x01", "bad-field"),
+        (b"\x02\x81\xacStatusLTimes\x81\xa1a\xc3", "bad-field"),
         (b"\x02\x81\xabLeftMembers\x81\xa1a\xa1b", "malformed"),
         (b"\x02\x81\xacStatusLTimes\x92\xa1a\x03", "malformed"),
         (b"\x02\x81\xa6Events\x91\x91\x01", "malformed"),
@@ -151,3 +163,69 @@ def test_events_are_put_in_the_order_of_their_times() -> None:
     mixed = [event("a", 3), event("b", 1), event("c", 3), event("d", 2)]
 
     assert [each.name for each in in_ltime_order(mixed)] == ["b", "d", "a", "c"]
+
+
+@given(st.dictionaries(st.sampled_from(["a", "é" * 20, "\udcff", "x" * 70_000]), ltimes))
+def test_members_are_encoded_in_serfs_dialect(members: dict[str, int]) -> None:
+    wire = encode_state(PushPull(status_ltimes=members, left=tuple(members)))
+
+    assert b"LeftMembers" + encode_array(map(encode_text, members)) in wire
+    assert wire.endswith(encode_map((name, encode_uint(at)) for name, at in members.items()))
+    assert decoded(wire).status_ltimes == members
+
+
+def test_a_name_may_be_binary_or_nil() -> None:
+    assert decoded(b"\x02\x81\xabLeftMembers\x93\xc4\x01a\xc0\xd9\x01b").left == ("a", "", "b")
+
+
+def test_the_clocks_are_read_as_far_as_a_state_is_intact() -> None:
+    wire = encode_state(PushPull(1, {"a": 1}, ("a",), (), 2, (event("x", 1),), 3))
+
+    assert decode_clocks(wire) == PushPull(ltime=1, event_ltime=2, query_ltime=3)
+    assert decode_clocks(wire[:20]) == PushPull(event_ltime=2)
+    assert decode_clocks(b"\x03" + wire[1:]) == PushPull()
+
+
+def array(count: int, element: bytes) -> bytes:
+    return b"\xdd" + struct.pack(">I", count) + element * count
+
+
+WIDE = b"\xde\x00\x40" + b"\xa0\x00" * 64  # a map of 64 unknown fields
+EVENTS = b"\x81\xa6Events"
+
+#: Functions that return a state of about the given size, without its type byte.
+HOSTILE = {
+    "wide slots": lambda size: EVENTS + array(min(size // len(WIDE), SLOTS_MAX), WIDE),
+    "wide events": lambda size: EVENTS + b"\x91" + EVENTS + array(size // len(WIDE), WIDE),
+    "empty events": lambda size: EVENTS + b"\x91" + EVENTS + array(size, b"\xc0"),
+    "repeated fields": lambda size: (
+        b"\xde\x00\x40" + (b"\xa6Events" + array(min(size // 64, SLOTS_MAX), b"\x80")) * 64
+    ),
+    "nested names": lambda size: b"\x81\xabLeftMembers\x91" + array(size, b"\x90"),
+    "nested times": lambda size: b"\x81\xacStatusLTimes\x81\xa0" + array(size, b"\x80"),
+    "an unknown field": lambda size: b"\x81\xa0" + array(size, b"\x80"),
+}
+
+
+@pytest.mark.parametrize("size", [1 << 18, pytest.param(20 << 20, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", HOSTILE)
+def test_a_hostile_state_costs_few_calls_and_a_few_times_its_size(kind: str, size: int) -> None:
+    data, calls = b"\x02" + HOSTILE[kind](size), 0
+
+    def count(frame, what, _) -> None:
+        nonlocal calls
+        calls += what == "call"
+
+    tracemalloc.start()
+    sys.setprofile(count)
+    try:
+        with suppress(DecodeError):
+            decoded(data, size_max=len(data), members_max=100_000, events_size_max=1 << 16)
+        decode_clocks(data)
+    finally:
+        sys.setprofile(None)
+        peak = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+
+    assert calls < 8 * min(size // 64, SLOTS_MAX)
+    assert peak < 4 * size

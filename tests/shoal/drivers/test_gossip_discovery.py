@@ -285,6 +285,21 @@ async def test_a_running_pool_rotates_its_key_and_logs_an_interruption(pool):
 
 @pytest.mark.slow
 @in_pool
+async def test_a_state_beyond_a_limit_is_logged_by_its_sender_and_its_receiver(pool):
+    await pool.start("a", config=GossipDiscovery.CONFIG.changed(user_state_size_max=1024))
+    await pool.start("b")
+    await pool.start("c", events=serfevents.Config(members_max=2))
+    await asyncio.sleep(5)
+    gossip = pool.gossips["a"]
+    for _ in range(3):
+        gossip.call(gossip.agent.fire, "deploy", bytes(400))
+    await asyncio.sleep(60)
+    assert "members_max is 2" in pool.log()
+    assert "the limit is 1024, so it omits" in pool.log()
+
+
+@pytest.mark.slow
+@in_pool
 async def test_own_tags_and_events_do_not_disturb_the_announcement(pool):
     await pool.form(tags={"http": "80"}, keyring=memberlist.Keyring([bytes(32)]))
     await asyncio.sleep(5)
