@@ -11,6 +11,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterator
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -100,11 +101,31 @@ GLUE_TESTS = (
 GLUE = re.compile("|".join(fnmatch.translate(f"tests/shoal/{each}") for each in GLUE_TESTS))
 
 # The frozen runtime's folders and their tests. The default suite collects only the glue's tests
-# there, and `tests/shoal/test_smoke.py` tries each server.
+# there.
 RUNTIME = re.compile(
     r"(tests/)?shoal/(command|compat|consul|demos|engine|etcd|frontend|member|node|objects"
     r"|parsing|portable|process|remote|testing|visualise|zookeeper)/.*\.py"
 )
+
+# These need the extras `test` and `examples`, and the README installs only `test-toolkit`. The
+# default suite omits them, and the CI stage `extras` runs their quick tests.
+NEEDS_EXTRAS = (
+    "shoal/etcd_api",
+    "tests/interop",
+    "tests/shoal/coordination/test_surface.py",
+    "tests/shoal/examples/test_fastapi_raft.py",
+    "tests/shoal/examples/test_second_start.py",
+    "tests/shoal/examples/test_sharded_cache.py",
+    "tests/shoal/examples/test_websocket.py",
+    "tests/shoal/logs",
+    "tests/shoal/metrics/test_certificates.py",
+    "tests/shoal/test_smoke.py",
+    "tests/test_api_changes.py",
+    "tests/test_performance_page.py",
+    "tests/test_pickling.py",
+    "tests/test_site.py",
+)
+INSTALL_EXTRAS = "pip install -c .ci/constraints.txt '.[test,examples]'"
 
 # Benchmarks, fuzzers and other helpers, which have no doctests.
 HELPER = re.compile(r"tests/(.*/)?(?!test_)\w+\.py")
@@ -159,18 +180,25 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     metafunc.parametrize("seed", range(count) if one is None else [one], ids="seed{}".format)
 
 
+def is_whole_suite(config: pytest.Config) -> bool:
+    """Whether the command line names no path."""
+    return config.args_source is pytest.Config.ArgsSource.TESTPATHS
+
+
 def is_short(config: pytest.Config) -> bool:
     """Whether slow tests are left out: with `--quick`, or if no tests were selected."""
     if config.getoption("--quick"):
         return True
     chosen = config.option.markexpr or config.option.keyword or config.getoption("--all")
-    return not chosen and config.args_source is pytest.Config.ArgsSource.TESTPATHS
+    return not chosen and is_whole_suite(config)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Use few Hypothesis examples in the default suite, and import only what it needs."""
     if config.getoption("--quick") and config.getoption("--all"):
         raise pytest.UsageError("--quick and --all exclude each other")
+    if config.getoption("--all") and is_whole_suite(config) and not find_spec("django"):
+        raise pytest.UsageError(f"--all needs more packages: {INSTALL_EXTRAS}")
     if is_short(config):
         settings.load_profile("few")
     if omits_runtime(config) or re.fullmatch(r"glue( and (not )?\w+)*", config.option.markexpr):
@@ -185,7 +213,7 @@ def is_default(item: pytest.Item) -> bool:
 
 def omits_runtime(config: pytest.Config) -> bool:
     """Whether the runtime's tests are left out: in a short run without a path."""
-    return is_short(config) and config.args_source is pytest.Config.ArgsSource.TESTPATHS
+    return is_short(config) and is_whole_suite(config)
 
 
 class Omissions:
@@ -197,6 +225,8 @@ class Omissions:
 
     def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
         name = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
+        if name in NEEDS_EXTRAS and omits_runtime(config):
+            return True
         is_glue = GLUE.match(name) or GLUE.match(f"tests/{name}")  # tests mirror the source
         is_runtime = RUNTIME.fullmatch(name) and not is_glue
         return True if is_runtime or HELPER.fullmatch(name) else None
@@ -227,7 +257,8 @@ def pytest_terminal_summary(
 ) -> None:
     """Report which tests were deselected, and how to run them."""
     if is_short(config):
-        runtime = ["most tests of the runtime"] if omits_runtime(config) else []
+        omitted = ["most tests of the runtime", "tests that need other extras"]
+        runtime = omitted if omits_runtime(config) else []
         left_out = ", ".join([*runtime, *LEFT_OUT.values()])
         remedy = "Replace --quick with --all" if config.getoption("--quick") else "Add --all"
         terminalreporter.write_line(f"Left out: {left_out}. {remedy} for them.")

@@ -135,6 +135,8 @@ def test_the_glues_tests_are_marked_by_path(suite: pytest.Pytester) -> None:
 
 def test_the_default_suite_omits_the_runtime_but_not_its_glue(suite):
     suite.makeini("[pytest]\ntestpaths = tests")
+    (suite.mkdir("tests") / "conftest.py").write_text((suite.path / "conftest.py").read_text())
+    (suite.path / "conftest.py").unlink()
     names = ("drivers/test_a", "testing/determinism/test_b", "test_smoke", "testing/test_c")
     suite.makepyfile(**{f"tests/shoal/{name}": "def test_it(): pass" for name in names})
 
@@ -157,3 +159,14 @@ def test_the_default_suite_imports_neither_the_runtime_nor_unused_helpers(suite)
 
 def test_each_pattern_of_the_glues_tests_matches_a_file() -> None:
     assert [each for each in GLUE_TESTS if not any((ROOT / "tests/shoal").glob(each))] == []
+
+
+def test_the_default_suite_omits_what_needs_other_extras(suite: pytest.Pytester) -> None:
+    suite.makeini("[pytest]\ntestpaths = tests")
+    (suite.mkdir("tests") / "conftest.py").write_text((suite.path / "conftest.py").read_text())
+    (suite.path / "conftest.py").unlink()
+    test = "def test_it(): pass"
+    suite.makepyfile(**{"tests/test_site": test, "tests/test_other": test})
+
+    suite.runpytest_subprocess().assert_outcomes(passed=1)
+    suite.runpytest_subprocess("--quick", "tests").assert_outcomes(passed=2)

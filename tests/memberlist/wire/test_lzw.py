@@ -1,4 +1,4 @@
-"""Go's LZW in both directions; the vectors of the real library are in interop/test_wire.py."""
+"""Go's LZW in both directions; the vectors of the real library are in test_vectors.py."""
 
 import random
 

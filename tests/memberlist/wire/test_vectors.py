@@ -1,8 +1,8 @@
 """Decodes and re-encodes bytes recorded from HashiCorp's library and from real Serf agents.
 
-`vectors/memberlist.json` and `lzw.json` come from the newest library version. `capture.json`
-contains complete exchanges between agents of several versions. `STRICTER` lists decoding
-differences from upstream, and `NOT_CANONICAL` lists encoding differences, each with a reason.
+In `tests/interop/vectors`, `memberlist.json` and `lzw.json` come from the newest library version,
+and `capture.json` contains complete exchanges between agents of several versions. `STRICTER` lists
+decoding differences from upstream, and `NOT_CANONICAL` encoding differences, each with a reason.
 """
 
 import base64
@@ -68,7 +68,7 @@ from memberlist.wire.streams import (
 
 Message = Ping | IndirectPing | Ack | Nack | Suspect | Dead | Node | ErrorReply
 
-VECTORS = Path(__file__).parent / "vectors"
+VECTORS = Path(__file__).parents[2] / "interop" / "vectors"
 LIMITS = PacketLimits(parts=1024, depth=4, decompressed_size=1 << 20)
 STREAM_LIMITS = StreamLimits(
     frame_size=1 << 20,
