@@ -31,6 +31,8 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     if tags.get("role") != "node" or "dc" not in tags:
         return None
     for other in others:
+        if b"consul" not in other.meta:  # Most members are clients, whose tags need no decoding.
+            continue
         theirs = decode_tags(other.meta)
         centre = theirs.get("dc")
         if theirs.get("role") == "consul" and centre != tags["dc"]:

@@ -1,9 +1,11 @@
 """Which members a Consul pool rejects, as far as a client can observe."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from memberlist import Node
-from serfevents import encode_tags
+from serfevents import decode_tags, encode_tags
 from shoal.serf.pool import refusal
 
 pytestmark = pytest.mark.real_time
@@ -36,3 +38,11 @@ def test_a_pool_of_serf_may_span_data_centres() -> None:
     others = [member("web", CLIENT), Node("plain", ("10.0.0.2", 7946), b"\xff", bytes(6), 1)]
 
     assert refusal(CLIENT | {"dc": "dc2"}, others) is None
+
+
+def test_the_tags_of_clients_are_not_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shoal.serf.pool.decode_tags", decode := Mock(wraps=decode_tags))
+    named = member("named", CLIENT | {"app": "consul", "dc": "dc2"})
+
+    assert refusal(CLIENT, [member("web", CLIENT), named, member("srv", SERVER)]) is None
+    assert decode.call_count == 2
