@@ -78,8 +78,10 @@ class GossipDiscovery:
             they leave too little room for the announcement during a restore.
         keyring: The encryption keys. Without them, any host can join the pool.
         config: The settings of `memberlist`. Derive them with `GossipDiscovery.CONFIG.changed`.
-        on_members: Called with all members, each a `serfevents.Member`, whenever one changes. They
-            include this member, and those that have failed or left, which Raft may still address.
+        on_members: Called with all members, each a `serfevents.Member`, after each packet or
+            state exchange that changes any. They include this member, and those that have failed
+            or left, which Raft may still address. In a pool of thousands, handle `MembersChanged`
+            in `on_event` instead: it lists only the members that have changed.
         on_event: Called with each event of the agent, such as `serfevents.UserEventReceived`.
             An exception from either callback is logged.
         **options: Further arguments of `SerfAgent`, such as `snapshot` and `stores_keys`.
@@ -129,6 +131,9 @@ class GossipDiscovery:
         self._options = {"tags": dict(tags or {}), "keyring": keyring, "config": config, **options}
         self._on_members, self._user_on_event = on_members, on_event
         self._announcement = ""
+        self._members: tuple[Member, ...] = ()  # of the last call of `on_members`
+        self._server_names: dict[str, None] = {}  # the members that have the tag
+        self._discovering: asyncio.Handle | None = None
         self._agent: SerfAgent | None = None
         self._driver: Driver[SerfAgent] | None = None
         self._block: asyncio.Timeout | None = None
@@ -258,12 +263,7 @@ class GossipDiscovery:
 
     def _on_event(self, event: object) -> None:
         if isinstance(event, MembersChanged):
-            members = self.agent.events.members
-            self._server.discover(
-                [each.tags.get(_TAG) for each in members if each.status is Status.ALIVE],
-                [each.tags.get(_TAG) for each in members if each.status is Status.LEFT],
-            )
-            self._notify("on_members", self._on_members, members)
+            self._members_changed(event.members)
         elif isinstance(event, Left) and self._removal is None:
             self._leave_finished.set()
             interval = self.agent.membership.config.probe_interval
@@ -272,6 +272,25 @@ class GossipDiscovery:
         else:
             self._report(event)
         self._notify("on_event", self._user_on_event, event)
+
+    def _members_changed(self, changed: Iterable[Member]) -> None:
+        """Read only the changed members, because a join emits one event for each member."""
+        self._server_names.update((each.name, None) for each in changed if _TAG in each.tags)
+        if self._discovering is None:
+            self._discovering = asyncio.get_running_loop().call_soon(self._discover)
+        if self._on_members is not None and self.agent.events.members is not self._members:
+            self._members = self.agent.events.members
+            self._notify("on_members", self._on_members, self._members)
+
+    def _discover(self) -> None:
+        self._discovering = None
+        members = map(self.agent.events.member, self._server_names)
+        servers = [each for each in members if each is not None and _TAG in each.tags]
+        self._server_names = {each.name: None for each in servers}
+        self._server.discover(
+            [each.tags[_TAG] for each in servers if each.status is Status.ALIVE],
+            [each.tags[_TAG] for each in servers if each.status is Status.LEFT],
+        )
 
     def _notify(self, name: str, callback: Callable[[Any], object] | None, value: object) -> None:
         try:

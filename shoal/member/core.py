@@ -577,5 +577,5 @@ class MemberCore(Running):
         if isinstance(event, MembersChanged):
             self._changed.set()
             self._changed = asyncio.Event()
-            if self._ended is None and len(self.members) > 1:
+            if self._ended is None and not self._discovery.has_met and len(self.members) > 1:
                 self._discovery.peers_found()

@@ -92,7 +92,7 @@ class Discovery:
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
         self._first_search = asyncio.Event()  # set when the first search finishes or fails
-        self._has_met = False  # whether another member was seen since the start
+        self.has_met = False  # whether another member was seen since the start
         self._remembered: Sequence[Address] = ()
         self._keyring: Keyring | None = None
         self._is_key_known = False
@@ -108,7 +108,7 @@ class Discovery:
         """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._searched = asyncio.Event()
-        self._has_met, self._keyring = False, keyring
+        self.has_met, self._keyring = False, keyring
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
             self._tasks.append(asyncio.create_task(self._follow_host()))
         if keyring is not None and len(keyring) > 1:
@@ -161,7 +161,7 @@ class Discovery:
         if not self.seeds:  # the route to the peers determines the address to announce
             member = self._member
             self._face([each.address for each in member.members if each.name != member.name])
-        self._has_met = True
+        self.has_met = True
 
     # --- the cluster's key; see `keys`
 
@@ -246,7 +246,7 @@ class Discovery:
         on a wildcard address without an explicit `advertise` address.
         """
         bound = self._bound
-        if self.advertised is not None or self._has_met or not ip_address(bound[0]).is_unspecified:
+        if self.advertised is not None or self.has_met or not ip_address(bound[0]).is_unspecified:
             return
         found = reachable(bound, None, [host for host, _ in others])
         if found != self._member.address:

@@ -23,7 +23,8 @@ def _points(text: bytes, count: int) -> tuple[int, ...]:
 
 
 class _Layout(NamedTuple):
-    names: frozenset[str]
+    members: tuple[Peer, ...]  # all live members, as the same tuple until one changes
+    peers: dict[str, Peer]  # those that have the tags
     points: list[tuple[int, str]]
 
 
@@ -39,15 +40,14 @@ class Ring(PublicObject):
     def __init__(self, members: Callable[[], tuple[Peer, ...]], tags: Mapping[str, str]) -> None:
         self._members = members
         self._tags = tuple(tags.items())
-        self._layout = _Layout(frozenset(), [])
+        self._layout = _Layout((), {}, [])
 
     @property
     def members(self) -> tuple[Peer, ...]:
         """The members on the hash ring, ordered by name."""
-        return tuple(peer for _, peer in sorted(self._peers().items()))
+        return tuple(peer for _, peer in sorted(self._select(self._members()).items()))
 
-    def _peers(self) -> dict[str, Peer]:
-        peers = self._members()
+    def _select(self, peers: tuple[Peer, ...]) -> dict[str, Peer]:
         for name, value in self._tags:
             peers = tuple(peer for peer in peers if peer.tags.get(name) == value)
         return {peer.name: peer for peer in peers}
@@ -69,9 +69,9 @@ class Ring(PublicObject):
         """
         if not isinstance(key, str | bytes):
             raise TypeError(f"key must be str or bytes, not {type(key).__name__}")
-        peers = self._peers()
-        count = min(check_count("count", count, 1), len(peers))
-        points = self._points_of(frozenset(peers))
+        check_count("count", count, 1)
+        _, peers, points = self._current_layout()
+        count = min(count, len(peers))
         (point,) = _points(b"key:" + (key.encode() if isinstance(key, str) else key), 1)
         at = bisect_left(points, (point, ""))
         found: dict[str, Peer] = {}
@@ -81,12 +81,15 @@ class Ring(PublicObject):
             at += 1
         return tuple(found.values())
 
-    def _points_of(self, names: frozenset[str]) -> list[tuple[int, str]]:
-        layout = self._layout
-        if layout.names != names:
-            points = [each for each in layout.points if each[1] in names]
-            for name in names - layout.names:
+    def _current_layout(self) -> _Layout:
+        layout, members = self._layout, tuple(self._members())
+        if layout.members is members:
+            return layout
+        peers, points = self._select(members), layout.points
+        if peers.keys() != layout.peers.keys():
+            points = [each for each in points if each[1] in peers]
+            for name in peers.keys() - layout.peers.keys():
                 points += [(point, name) for point in _points(b"member:" + name.encode(), POINTS)]
             points.sort()
-            layout = self._layout = _Layout(names, points)
-        return layout.points
+        layout = self._layout = _Layout(members, peers, points)
+        return layout

@@ -283,6 +283,7 @@ class MemberMethods(BlockingWrapper[_Original]):
 
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
         exclusion, because processes with different member lists can compute different owners.
+        `shoal.Member.ring` gives the cost in a large pool.
 
         Args:
             tags: Include only members that have all of these tags, with these values. A member may

@@ -24,7 +24,14 @@ from attrs import evolve, field, frozen
 import memberlist
 import raft
 import serfevents
-from memberlist import Address, JoinFinished, NameConflict, PingCompleted
+from memberlist import (
+    Address,
+    JoinFinished,
+    MemberJoined,
+    MemberUpdated,
+    NameConflict,
+    PingCompleted,
+)
 from memberlist.node import canonical
 from raft import (
     AlreadyBootstrapped,
@@ -41,7 +48,7 @@ from raft.discovery.bootstrap import (
 )
 from raft.discovery.peers import Stage
 from raft.discovery.roster import Roster
-from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen, Status
+from serfevents import Member, MembersChanged, NameConflictDecided, NameConflictSeen, Status
 from shoal.member.remote_member import decode_member
 from shoal.node.cluster.affinity import Affinity
 from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
@@ -178,6 +185,9 @@ class NodeMachine(SerfAgent):
     ) -> None:
         self.affinity = affinity or Affinity()
         self._seeds: frozenset[Address] = frozenset()
+        # The members that are servers or at a seed's address. Only these are read after a change.
+        self._watched: dict[str, None] = {name: None}
+        self._has_pool_changed = False
         self._namesakes: dict[str, tuple[ServerInfo, float]] = {}  # and when each was last seen
         self._tags = check_tags(tags or {})
         # Without `stored`, so that the snapshot and the entries are freed once they are replaced.
@@ -245,9 +255,10 @@ class NodeMachine(SerfAgent):
     def silent_seeds(self) -> set[Address]:
         """The seeds at which a server is down, and no other member is alive."""
         down = {(it.host, it.gossip_port) for it in self.own_servers.values() if not it.is_alive}
-        silent = down & self._seeds
-        live = (it.address for it in self.events.members if it.status is Status.ALIVE)
-        return silent and silent.difference(live)
+        if not (silent := down & self._seeds):
+            return silent
+        live = (it.address for it in self._watched_members() if it.status is Status.ALIVE)
+        return silent.difference(live)
 
     @property
     def is_led(self) -> bool:
@@ -336,10 +347,9 @@ class NodeMachine(SerfAgent):
         known = self.servers.get(server)
         if not self._advance(now) or known is None or known.is_alive:
             return
-        for member in self.events.members:
-            if member.name == known.name:
-                with suppress(memberlist.MemberlistError):  # gossip retries later
-                    self.membership.look_for(member.name, member.address, self._now)
+        if (member := self.events.member(known.name)) is not None:
+            with suppress(memberlist.MemberlistError):  # gossip retries later
+                self.membership.look_for(member.name, member.address, self._now)
         self._route()
 
     def receive(self, message: Message, now: float) -> None:
@@ -379,6 +389,7 @@ class NodeMachine(SerfAgent):
         """Record the IP addresses through which this member was told to join."""
         if (seeds := frozenset(map(canonical, addresses))) != self._seeds:
             self._seeds = seeds
+            self._watched = {it.name: None for it in self.events.members if self._is_watched(it)}
             self._members_changed()
 
     def hand_over(self, now: float) -> None:
@@ -423,6 +434,13 @@ class NodeMachine(SerfAgent):
 
     # --- internals
 
+    def _route(self) -> None:
+        """Also update the servers, once for all the members that an input has changed."""
+        super()._route()
+        if self._has_pool_changed:
+            self._has_pool_changed = False
+            self._members_changed()
+
     def _from_events(self, output: serfevents.Output) -> None:
         """Handle one output of `SerfEvents`.
 
@@ -431,7 +449,7 @@ class NodeMachine(SerfAgent):
         another member runs from a copy of this server's data directory.
         """
         if isinstance(output, MembersChanged):
-            self._members_changed()
+            self._has_pool_changed = True
             self._reconcile_at = self._now
         elif isinstance(output, (NameConflictSeen, NameConflictDecided)):
             self._clone_detector.name_conflict(output)
@@ -464,6 +482,17 @@ class NodeMachine(SerfAgent):
                     self._members_changed()
                     return
         super()._report_member(output)
+        if isinstance(output, (MemberJoined, MemberUpdated)):
+            member = self.events.member(output.node.name)
+            if member is not None and self._is_watched(member):
+                self._watched[member.name] = None
+
+    def _is_watched(self, member: Member) -> bool:
+        return TAG in member.tags or member.address in self._seeds or member.name == self.name
+
+    def _watched_members(self) -> list[Member]:
+        members = map(self.events.member, self._watched)
+        return [each for each in members if each is not None and self._is_watched(each)]
 
     def _may_be_related(self, known: ServerInfo) -> bool:
         assert self.store is not None
@@ -611,7 +640,9 @@ class NodeMachine(SerfAgent):
             raise
 
     def _members_changed(self) -> None:
-        pool, affinity = list_servers(self.events.members), self.affinity
+        members = self._watched_members()
+        self._watched = {each.name: None for each in members}
+        pool, affinity = list_servers(members), self.affinity
         if not self._cluster:
             direct = [each for each in pool if (each.host, each.gossip_port) in self._seeds]
             affinity.observe(pool, direct)
