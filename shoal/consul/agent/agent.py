@@ -603,7 +603,7 @@ class Agent:
         Raises:
             ConsulError: There is no member with that name.
         """
-        if all(peer.name != name for peer in self.node.core.known):
+        if self.node.machine.events.member(name) is None:
             raise ConsulError(500, f"agent: No node found with name '{name}'")
         self.node.force_leave(name, prune=prune)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable
 from typing import Any
 
@@ -41,6 +42,8 @@ class CatalogKeeper:
         self._written: dict[str, Any] = {}
         # Members that claim another member's node ID.
         self._twins: set[str] = set()
+        # The members whose entries may be out of date.
+        self._unchecked: deque[str] = deque()
 
     def forget(self) -> None:
         """Clear the record of which member statuses this server has written to the catalog.
@@ -51,34 +54,47 @@ class CatalogKeeper:
         """
         self._written.clear()
         self._twins.clear()
+        self._node.take_changed_members()
+        self._unchecked = deque(peer.name for peer in self._node.core.known)
 
     async def look(self) -> None:
         """Update the catalog entries of gossip members whose status, address or ID has changed.
 
-        Members of other datacenters are ignored.
+        Members of other datacenters are ignored. The latest changes go first, so that a failure
+        does not wait while a large pool is written again.
         """
-        for peer in self._node.core.known:
-            state = peer.status, peer.address, peer.tags.get("id")
-            if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:
-                continue
-            if peer.status is Status.ALIVE and (owner := self._owner_of_id(peer)):
-                if peer.name not in self._twins:
-                    LOGGER.warning(
-                        "%s is not registered: the live node %s has the same ID", peer.name, owner
-                    )
-                self._twins.add(peer.name)
-                continue
-            try:
-                await self._write(peer)
-            except ConsulError as error:
+        queue = self._unchecked
+        queue += self._node.take_changed_members()
+        queue += sorted(self._twins)
+        for _ in range(len(queue)):
+            queue.extendleft(reversed(self._node.take_changed_members()))
+            peer = self._node.machine.events.member(queue[0])
+            if peer is not None and not await self._update(peer):
+                return
+            queue.popleft()
+
+    async def _update(self, peer: Peer) -> bool:
+        """Write a member's entry if it has changed. Return False if there is no leader."""
+        state = peer.status, peer.address, peer.tags.get("id")
+        if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:
+            return True
+        if peer.status is Status.ALIVE and (owner := self._owner_of_id(peer)):
+            if peer.name not in self._twins:
                 LOGGER.warning(
-                    "%s could not be registered in the catalog: %s", peer.name, error.text
+                    "%s is not registered: the live node %s has the same ID", peer.name, owner
                 )
-                if error.text == NO_LEADER:
-                    return
-                # The write was rejected, for example because another node has the name. It is
-                # retried after `forget`.
-            self._written[peer.name] = state
+            self._twins.add(peer.name)
+            return True
+        try:
+            await self._write(peer)
+        except ConsulError as error:
+            LOGGER.warning("%s could not be registered in the catalog: %s", peer.name, error.text)
+            if error.text == NO_LEADER:
+                return False
+            # The write was rejected, for example because another node has the name. It is retried
+            # after `forget`.
+        self._written[peer.name] = state
+        return True
 
     def _owner_of_id(self, peer: Peer) -> str:
         """Return the name of another live member that is registered under `peer`'s node ID.
@@ -94,8 +110,8 @@ class CatalogKeeper:
         known = Reader(replica.store, EVERYTHING, 0.0).record("nodeids", id_) if id_ else None
         name = peer.name if known is None else known["Node"]
         is_other = name.lower() != peer.name.lower()
-        living = (each.name for each in self._node.core.known if each.status is Status.ALIVE)
-        return name if is_other and name in living else ""
+        owner = self._node.machine.events.member(name) if is_other else None
+        return name if owner is not None and owner.status is Status.ALIVE else ""
 
     async def _write(self, peer: Peer) -> None:
         token = self._token()

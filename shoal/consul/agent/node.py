@@ -17,7 +17,9 @@ from raft import (
     ProposalDropped,
     RemoveMember,
 )
+from serfevents import Change as MemberChange
 from serfevents import Member as Peer
+from serfevents import MembersChanged
 from shoal.consul.agent.encryption import AgentCertificates, Keys
 from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.state.acl_gate import AclGate
@@ -74,6 +76,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         self._other_keys = other_keys
         self.relay: Callable[[bytes], Awaitable[Answer]] | None = None
         self.broken = asyncio.Event()
+        self._changed_members: dict[str, None] = {}
 
     if not TYPE_CHECKING:
 
@@ -115,6 +118,21 @@ class ConsulNode(GossipKeys, EmbeddedNode):
     def on_failed(self, reason: NotRunning) -> None:  # noqa: ARG002 - calls raise the reason
         """Set `broken`."""
         self.broken.set()
+
+    def on_output(self, output: object) -> bool:
+        """Also record which members have changed."""
+        if isinstance(output, MembersChanged):
+            for member in output.members:
+                if output.change is MemberChange.REAP:
+                    self._changed_members.pop(member.name, None)
+                else:
+                    self._changed_members[member.name] = None
+        return super().on_output(output)
+
+    def take_changed_members(self) -> list[str]:
+        """Return the names of the members that have changed since the last call."""
+        names, self._changed_members = self._changed_members, {}
+        return list(names)
 
     async def on_relay(self, data: bytes) -> Answer:
         """Pass a request to `relay`."""
