@@ -86,10 +86,14 @@ class Host:
         self.member, self.ring, self.client, self.split_at = member, member.ring(), client, split_at
         self.transport, log = CallTransport(self.call), LogDirectory(f"data-{member.name}")
         self.driver = GroupsDriver(lambda _: Range(), member.name, log, send=self.transport.send)
+        self._peers: tuple[shoal.Peer, ...] = ()
+        self._addresses: dict[str, str] = {}
 
     def addresses(self) -> dict[str, str]:
         """Return the addresses of the live hosts."""
-        return {peer.name: peer.tags["store"] for peer in self.member.members}
+        if (peers := self.member.members) is not self._peers:  # A member has changed.
+            self._peers, self._addresses = peers, {peer.name: peer.tags["store"] for peer in peers}
+        return self._addresses
 
     async def call(self, name: str, body: bytes) -> None:
         """Carry a body to a peer. Other requests must not share the client, or they delay Raft."""

@@ -66,6 +66,8 @@ class Agent:
             self.replica, raft_id, RAFT_CONFIG, storage=storage, rng=rng, now=now, **options
         )
         self.discovery = Discovery(self.server, expect=3)
+        self._members: Sequence[serfevents.Member] = ()
+        self._servers: Sequence[serfevents.Member] = ()
         self._outputs: deque[object] = deque()
 
     def join(self, seeds: Sequence[str], now: float) -> int:
@@ -100,9 +102,10 @@ class Agent:
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due, and let each part act on its inputs."""
         self.gossip.handle_timeout(now)
-        members = self.gossip.events.members
-        alive = [each.tags.get("raft") for each in members if each.status is Status.ALIVE]
-        left = [each.tags.get("raft") for each in members if each.status is Status.LEFT]
+        if (members := self.gossip.events.members) is not self._members:  # A member has changed.
+            self._members, self._servers = members, [it for it in members if "raft" in it.tags]
+        alive = [each.tags["raft"] for each in self._servers if each.status is Status.ALIVE]
+        left = [each.tags["raft"] for each in self._servers if each.status is Status.LEFT]
         for output in self.discovery.update(alive, now, left=left):
             if not isinstance(output, Announce):
                 self._outputs.append(output)
