@@ -26,7 +26,7 @@ from memberlist.transports import Messages, Sockets
 from memberlist.wire.codec import encode_ack, encode_ping
 from memberlist.wire.messages import STATE_PREFIX, Ack, ErrorReply, Ping, PushPull, UserMessage
 from memberlist.wire.security import Keyring
-from memberlist.wire.streams import encode_push_pull, encode_user_message
+from memberlist.wire.streams import encode_user_message, push_pull_parts
 
 #: The maximum number of concurrent outbound streams that carry member state.
 STATE_STREAMS_MAX = 16
@@ -183,7 +183,7 @@ class Exchanges:
         if len(state) > self._core.config.user_state_size_max:
             self._core.stats.reject("user-state-too-large")
             state = b""
-        self.streams.send(stream, encode_push_pull(join, self._table, state))
+        self.streams.send(stream, *push_pull_parts(join, self._table, state))
 
     def _reject(self, stream: Stream, failure: Failure) -> None:
         self._core.stats.reject(failure.reason)

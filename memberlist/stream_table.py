@@ -20,6 +20,7 @@ from memberlist.node import Address
 from memberlist.timers import Timer
 from memberlist.transports import Messages, Sockets
 from memberlist.wire.codec import encode_error
+from memberlist.wire.compressor import Compressor
 from memberlist.wire.messages import StreamMessage
 from memberlist.wire.security import Keyring
 from memberlist.wire.streams import (
@@ -115,6 +116,7 @@ class StreamTable:
             user_state_size=config.user_state_size_max,
             user_message_size=config.user_message_size_max,
         )
+        self._compressor = Compressor() if config.compression else None
         # Ordered by idle time, longest first.
         self._streams: dict[int, Stream] = {}
         # The total number of bytes that all decoders buffer. Invariant: at most
@@ -187,17 +189,15 @@ class StreamTable:
             at = min(self._core.now + stream.silence, stream.began_at + self._timeout)
             stream.timer = self._core.timers.move(stream.timer, at, self._timed_out, stream)
 
-    def send(
-        self, stream: Stream, message: bytes, *, eof: bool = False, compress: bool = True
-    ) -> None:
-        """Send the request or the response of a stream."""
+    def send(self, stream: Stream, *parts: bytes, eof: bool = False, compress: bool = True) -> None:
+        """Send the request or the response of a stream, which is the concatenation of `parts`."""
         config = self._core.config
         encrypted = self._keyring and config.verify_outgoing
         # A frame that exceeds the limits is still sent, because the peer's limits may be higher.
         message, fits = compress_within_limits(
-            message,
+            parts,
             self._limits,
-            compression=config.compression and compress,
+            compressor=self._compressor if compress else None,
             encryption_version=config.encryption_version if encrypted else None,
         )
         stream.may_be_lost = not fits and isinstance(self._transport, Sockets)

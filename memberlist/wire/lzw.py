@@ -1,9 +1,9 @@
 """LZW compression compatible with Go's `compress/lzw`: LSB first, with 8-bit literals.
 
 This is the GIF variant, with codes of 9 to 12 bits, a clear code and an end code. Python's standard
-library does not provide this variant. The output is byte-identical to Go's. As in Go, bytes after
-the end code are ignored, and a missing end code is an error. codec.py wraps the compressed bytes in
-a memberlist message.
+library does not provide this variant. The output of `compress` is byte-identical to Go's. As in Go,
+bytes after the end code are ignored, and a missing end code is an error. codec.py wraps the
+compressed bytes in a memberlist message.
 
 Source: Welch (1984); Go `compress/lzw`.
 """
@@ -11,8 +11,10 @@ Source: Welch (1984); Go `compress/lzw`.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
+from operator import length_hint
+from typing import NamedTuple
 
 from memberlist.errors import DecodeError
 
@@ -23,7 +25,19 @@ _CODE_MAX = (1 << _WIDTH_MAX) - 1
 #: The number of codes that are decoded between two checks of the size limit.
 _RUN_MAX = 512
 
+#: The size in bytes of a block whose table is full.
+BLOCK_SIZE = 5408
+
+#: Go starts with a clear code. Eight of them fill whole bytes.
+_START = sum(CLEAR << _WIDTH_MIN * index for index in range(8)).to_bytes(_WIDTH_MIN, "little")
 _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
+
+
+class Block(NamedTuple):
+    """A `text`, and its compressed `data`, which is whole bytes and ends with a clear code."""
+
+    text: bytes
+    data: bytes
 
 
 def compress(data: bytes) -> bytes:
@@ -34,13 +48,8 @@ def compress(data: bytes) -> bytes:
     """
     out = bytearray()
     bits, count = CLEAR, _WIDTH_MIN  # the unwritten bits and their number
-    for codes in _blocks(data):
-        start, width = 0, _WIDTH_MIN
-        while run := codes[start : (1 << width) - END]:
-            bits |= _pack(run, width) << count
-            count += len(run) * width
-            start += len(run)
-            width += 1
+    for codes, _ in _blocks(data):
+        bits, count = _append(bits, count, codes)
         out += bits.to_bytes(count // 8 + 1, "little")
         bits, count = out.pop(), count % 8
     if count:
@@ -48,8 +57,41 @@ def compress(data: bytes) -> bytes:
     return bytes(out)
 
 
-def _blocks(data: bytes) -> Iterator[list[int]]:
-    """Yield the codes for `data` in lists, each of which ends with `CLEAR` or `END`."""
+def compress_blocks(text: bytes) -> list[Block]:
+    """Compress `text` into blocks that do not depend on each other; see `join_blocks`."""
+    blocks, start = [], 0
+    for codes, end in _blocks(text):
+        if start < end:
+            bits, count = _append(0, 0, [*codes[:-1], CLEAR])
+            # Each further clear code has nine bits, and so fills one more bit of the last byte.
+            bits, count = _append(bits, count, [CLEAR] * (-count % 8))
+            blocks.append(Block(text[start:end], bits.to_bytes(count // 8, "little")))
+        start = end
+    return blocks
+
+
+def join_blocks(blocks: Iterable[Block]) -> bytes:
+    """Return the LZW data for the concatenated texts of any blocks.
+
+    >>> decompress(join_blocks(compress_blocks(b"ab") * 2), limit=100)
+    b'abab'
+    """
+    return b"".join((_START, *(block.data for block in blocks), END.to_bytes(2, "little")))
+
+
+def _append(bits: int, count: int, codes: list[int]) -> tuple[int, int]:
+    """Append the codes of one table to `count` bits; return the bits and their number."""
+    start, width = 0, _WIDTH_MIN
+    while run := codes[start : (1 << width) - END]:
+        bits |= _pack(run, width) << count
+        count += len(run) * width
+        start += len(run)
+        width += 1
+    return bits, count
+
+
+def _blocks(data: bytes) -> Iterator[tuple[list[int], int]]:
+    """Yield the codes of each table, which end with `CLEAR` or `END`, and where its text ends."""
     codes: list[int] = []
     if data:
         # The table is a trie of codes. Most nodes have at most one child, so a node's first child
@@ -57,7 +99,8 @@ def _blocks(data: bytes) -> Iterator[list[int]]:
         first_byte, first_child = [-1] * _CODE_MAX, [0] * _CODE_MAX
         other_children: dict[int, int] = {}
         code, high = data[0], END
-        for byte in data[1:]:
+        rest = iter(data[1:])
+        for byte in rest:
             if first_byte[code] == byte:
                 code = first_child[code]
             elif (key := byte << _WIDTH_MAX | code) in other_children:
@@ -66,7 +109,7 @@ def _blocks(data: bytes) -> Iterator[list[int]]:
                 codes.append(code)
                 high += 1
                 if high == _CODE_MAX:
-                    yield [*codes, CLEAR]
+                    yield [*codes, CLEAR], len(data) - length_hint(rest) - 1
                     codes, first_byte, other_children, high = [], [-1] * _CODE_MAX, {}, END
                 elif first_byte[code] < 0:
                     first_byte[code], first_child[code] = byte, high
@@ -75,9 +118,9 @@ def _blocks(data: bytes) -> Iterator[list[int]]:
                 code = byte
         codes.append(code)
         if high + 1 == _CODE_MAX:
-            yield [*codes, CLEAR]
+            yield [*codes, CLEAR], len(data)
             codes = []
-    yield [*codes, END]
+    yield [*codes, END], len(data)
 
 
 def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901  # hot path

@@ -19,7 +19,7 @@ Source: memberlist `net.go`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, cast
 
 from memberlist.errors import DecodeError
@@ -36,7 +36,9 @@ from memberlist.wire.codec import (
     encode_compressed,
     encode_node_state,
     reserve_caches,
+    wrap_compressed,
 )
+from memberlist.wire.compressor import Compressor
 from memberlist.wire.dialect import (
     INT_MAX,
     Extent,
@@ -52,6 +54,11 @@ from memberlist.wire.security import NONCE_SIZE, Keyring, sealed_size
 #: Largest header of a message, and largest entry of a push/pull, in bytes.
 HEADER_SIZE_MAX: Final = 65536
 NODE_STATE_SIZE_MAX: Final = 65536
+
+#: The size from which the compressed form of a push/pull is kept for the next one.
+REUSE_SIZE_MIN: Final = 1 << 17
+#: The size of the start of a user state, where counters and lengths change most often.
+_STATE_HEAD_SIZE: Final = 512
 
 _FRAME_HEADER_SIZE: Final = 5
 #: Maximum number of invalid entries skipped in one push/pull. The limit is needed because an
@@ -478,7 +485,12 @@ def _check(what: str, size: int, limit: int) -> None:
 
 
 def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> bytes:
-    """Encode the member records `nodes` and the application's state as one push/pull message.
+    """Encode the member records `nodes` and the application's state as one push/pull message."""
+    return b"".join(push_pull_parts(join, nodes, user_state))
+
+
+def push_pull_parts(join: bool, nodes: Iterable[Node], user_state: bytes) -> list[bytes]:
+    """Return a push/pull message in parts that change independently, for a `Compressor`.
 
     Complexity: O(nodes), 50 ns for a record that was encoded before.
     """
@@ -494,7 +506,7 @@ def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> by
             encode_uint(len(user_state)),
         )
     )
-    return b"".join((header, *entries, user_state))
+    return [header, b"".join(entries), user_state[:_STATE_HEAD_SIZE], user_state[_STATE_HEAD_SIZE:]]
 
 
 def encode_user_message(payload: bytes) -> bytes:
@@ -502,32 +514,45 @@ def encode_user_message(payload: bytes) -> bytes:
 
 
 def compress_within_limits(
-    message: bytes, limits: StreamLimits, *, compression: bool, encryption_version: int | None
+    parts: Sequence[bytes],
+    limits: StreamLimits,
+    *,
+    compressor: Compressor | None,
+    encryption_version: int | None,
 ) -> tuple[bytes, bool]:
-    """Return `message`, compressed if possible, and whether the resulting frame is within `limits`.
+    """Return a message, compressed if possible, and whether the resulting frame is within `limits`.
 
     LZW expands random data. The message stays uncompressed if only the uncompressed frame is within
     the limits; receivers accept both forms.
 
     Args:
-        message: The message, including its type byte.
+        parts: The message, including its type byte. Only a message in several parts, which is a
+            push/pull, passes through `compressor`.
         limits: The limits that the receiver is assumed to have.
-        compression: Whether compression is enabled.
+        compressor: None if compression is disabled.
         encryption_version: The version with which the result will be encrypted, or None if
             encryption is off.
     """
-    if encryption_version is None:
-        plain_fits = True
-    else:
-        plain_fits = sealed_size(len(message), encryption_version) <= limits.frame_size
-    if not compression:
+
+    def fits(frame: bytes) -> bool:
+        if encryption_version is None:
+            return len(frame) - 1 <= limits.frame_size  # the limit excludes the type byte
+        return sealed_size(len(frame), encryption_version) <= limits.frame_size
+
+    message = b"".join(parts)
+    plain_fits = encryption_version is None or fits(message)
+    may_decompress = len(message) <= limits.decompressed_size
+    if compressor is None or (plain_fits and not may_decompress):
         return message, plain_fits
-    compressed = encode_compressed(message)
-    if encryption_version is None:
-        size = len(compressed) - 1  # the limit excludes the type byte
+    if len(parts) > 1 and len(message) >= REUSE_SIZE_MIN:
+        compressed = wrap_compressed(compressor.compress(parts))
+        if len(compressed) >= len(message):
+            return message, plain_fits
+        if not fits(compressed):  # One pass over the whole message may give a smaller result.
+            compressed = encode_compressed(message)
     else:
-        size = sealed_size(len(compressed), encryption_version)
-    if size <= limits.frame_size and len(message) <= limits.decompressed_size:
+        compressed = encode_compressed(message)
+    if may_decompress and fits(compressed):
         return compressed, True
     return (message, True) if plain_fits else (compressed, False)
 

@@ -16,9 +16,9 @@ pytestmark = pytest.mark.interop
 CROWD = 900
 
 
-def populate(us: Member) -> None:
+def populate(us: Member, count: int = CROWD) -> None:
     """Add many fictitious members; no other member probes them while ours is alone."""
-    for number in range(CROWD):
+    for number in range(count):
         message = alive(f"ghost-{number}", (f"127.1.{number // 250}.{number % 250 + 1}", 7946))
         us.call(partial(receive, message))
 
@@ -48,6 +48,18 @@ def test_an_exchange_of_900_members_both_ways(
     known = {node.name for node in fresh.ask(lambda machine: machine.nodes)}
     assert known == {*shown, "fresh"}
     assert full.of("StreamRejected") == fresh.of("StreamRejected") == []
+
+
+def test_an_agent_decodes_a_list_with_reused_blocks(agent: StartAgent, member: StartMember) -> None:
+    full = member("full", probe_interval=1000.0, gossip_interval=0.0, compression=True)
+    populate(full, 2 * CROWD)
+
+    for number in range(3):
+        them = agent(f"them-{number}")
+        assert them.join(full.address)
+
+        names = {*them.members()}
+        assert names >= {"full", "them-0", *(f"ghost-{each}" for each in range(2 * CROWD))}
 
 
 def test_a_mixed_pool_stays_calm(agent: StartAgent, member: StartMember) -> None:
