@@ -11,17 +11,21 @@ Source: serf/keymanager.go, serf/internal_query.go.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from serfevents.core import Core
-from serfevents.errors import DecodeError
+from serfevents.errors import DecodeError, QueueFull
 from serfevents.incoming_queries import IncomingQueries
 from serfevents.keytext import encode_key
-from serfevents.member_table import MemberTable
+from serfevents.member_table import MemberTable, is_active
 from serfevents.outputs import ChangeKeyring, KeyChange, KeysAnswered, QueryFinished
 from serfevents.queries import INTERNAL_PREFIX, Collector, Queries
+from serfevents.records import Address
 from serfevents.stats import count_name
+from serfevents.timers import Timer
 from serfevents.wire.codec import (
     decode_key_request,
     decode_key_response,
@@ -41,6 +45,15 @@ ENCODED_KEY_SIZE_MIN: Final = 25
 #: The maximum number of distinct encryption keys that are counted in the responses to one
 #: `list-keys` query. Only a few keys are in use, but a faulty member may report thousands.
 KEYS_MAX: Final = 1024
+
+#: A rotation asks each silent member directly up to this many times. If a third of all responses
+#: are lost, one member in 40 million stays silent for so long.
+RETRIES: Final = 16
+#: The gossip intervals between the last direct query of one retry and the first of the next.
+_RETRY_INTERVALS: Final = 5
+#: The most members that are asked directly in one gossip interval. Their responses fit in a
+#: socket's default buffer, which holds about 200 packets on Linux.
+BATCH_MAX: Final = 64
 
 NO_KEYRING: Final = "No keyring to modify (encryption not enabled)"
 EMPTY_KEYRING: Final = "Keyring is empty (encryption not enabled)"
@@ -145,14 +158,7 @@ class KeyManager:
         self._table = table
         self._queries = queries
 
-    def ask(
-        self,
-        name: str,
-        key: bytes = b"",
-        *,
-        relay_factor: int = 0,
-        then: Callable[[KeysAnswered], None] | None = None,
-    ) -> int:
+    def ask(self, name: str, key: bytes, *, relay_factor: int) -> int:
         """Send the keyring query `name`, such as `install-key`, to all members.
 
         Return the number that identifies the operation in the resulting `KeysAnswered`.
@@ -160,27 +166,41 @@ class KeyManager:
         Raises:
             PayloadTooLarge, QueueFull: As in `Queries.ask`.
         """
-        members = self._table.active_count
-        operation = _Operation(name, members, then or self._core.emit)
+        operation = _Operation(self._core, name, self._table.active_count)
         payload = encode_key_request(KeyRequest(key))
         return self._queries.ask(
             INTERNAL_PREFIX + name, payload, relay_factor=relay_factor, collector=operation
         )
 
+    def ask_all(
+        self, name: str, key: bytes, then: Callable[[KeysAnswered, Container[str]], None]
+    ) -> None:
+        """Like `ask`, but retry with the silent members; pass the result and responders to `then`.
+
+        Raises:
+            PayloadTooLarge, QueueFull: As in `Queries.ask`.
+        """
+        ask = partial(
+            self._queries.ask, INTERNAL_PREFIX + name, encode_key_request(KeyRequest(key))
+        )
+        ask(collector=_RetriedOperation(self._core, name, self._table, ask, then))
+
 
 class _Operation(Collector):
     """Combines the members' responses to one keyring query into a `KeysAnswered` result."""
 
-    def __init__(self, name: str, members: int, then: Callable[[KeysAnswered], None]) -> None:
+    def __init__(self, core: Core, name: str, members: int) -> None:
+        self._core = core
         self._name = name
         self._members = members
-        self._then = then
+        self._responders: set[str] = set()
         self._errors = 0
         self._messages: dict[str, str] = {}
         self._keys: dict[str, int] = {}
         self._primary_keys: dict[str, int] = {}
 
     def answered(self, query: int, source: str, payload: bytes) -> None:  # noqa: ARG002
+        self._responders.add(source)
         try:
             response = decode_key_response(payload)
         except DecodeError as error:
@@ -196,15 +216,99 @@ class _Operation(Collector):
             count_name(self._primary_keys, primary, KEYS_MAX)
 
     def finished(self, outcome: QueryFinished) -> None:
-        self._then(
-            KeysAnswered(
-                outcome.query,
-                self._name,
-                self._members,
-                outcome.responses,
-                self._errors,
-                tuple(self._messages.items()),
-                tuple(self._keys.items()),
-                tuple(self._primary_keys.items()),
-            )
+        self._core.emit(self._result(outcome.query))
+
+    def _result(self, number: int) -> KeysAnswered:
+        return KeysAnswered(
+            number,
+            self._name,
+            self._members,
+            len(self._responders),
+            self._errors,
+            tuple(self._messages.items()),
+            tuple(self._keys.items()),
+            tuple(self._primary_keys.items()),
         )
+
+
+class _RetriedOperation(_Operation):
+    """A broadcast query, followed by direct queries to the members that have not responded.
+
+    Among thousands of members, some response is nearly always lost, and a second broadcast would
+    lose others. A retry is a new query, because a member ignores a copy of the old one. Each stays
+    open for the default timeout, so a slow member's response counts although it was asked again.
+
+    The operation ends when all members have responded, when one of them has reported an error,
+    failed or left, or after `RETRIES` retries.
+    """
+
+    def __init__(
+        self,
+        core: Core,
+        name: str,
+        table: MemberTable,
+        ask: Callable[..., int],
+        then: Callable[[KeysAnswered, Container[str]], None],
+    ) -> None:
+        super().__init__(core, name, table.active_count)
+        self._table = table
+        self._ask = ask
+        self._then = then
+        self._silent = dict.fromkeys(entry.member.name for entry in table.active)
+        self._unasked: list[str] = []  # in the current retry
+        self._retries = 0
+        self._number = 0  # of the broadcast query, once it has finished
+        self._timer: Timer | None = None
+        self._has_ended = False
+
+    def answered(self, query: int, source: str, payload: bytes) -> None:
+        if self._has_ended or source in self._responders:
+            return
+        super().answered(query, source, payload)
+        self._silent.pop(source, None)
+        if self._number and self._is_decided():
+            self._end()
+
+    def finished(self, outcome: QueryFinished) -> None:
+        if self._number:
+            return
+        self._number = outcome.query
+        if self._is_decided():
+            self._end()
+        else:  # Send nothing yet: this member may be stopping, which cancels the timer.
+            self._timer = self._core.timers.arm(self._core.now, self._ask_batch)
+
+    def _is_decided(self) -> bool:
+        return bool(self._errors) or not self._silent
+
+    def _ask_batch(self, _: object) -> None:
+        core, self._timer = self._core, None
+        if not self._unasked:
+            self._unasked = list(self._silent)
+            self._retries += 1
+        batch = self._next_batch() if self._retries <= RETRIES else None
+        if batch is None:
+            self._end()
+            return
+        pause = core.config.gossip_interval * (1 if self._unasked else _RETRY_INTERVALS)
+        self._timer = core.timers.arm(core.now + pause, self._ask_batch)
+        if batch:
+            with suppress(QueueFull):  # The next retry asks these members.
+                self._ask(to=batch, broadcast=False, collector=self)
+
+    def _next_batch(self) -> dict[str, Address] | None:
+        """Return the next members to ask, or None if one of them has failed or left."""
+        batch: dict[str, Address] = {}
+        size = min(BATCH_MAX, self._core.config.direct_query_max)
+        while self._unasked and len(batch) < size:
+            if (name := self._unasked.pop()) in self._silent:
+                entry = self._table.get(name)
+                if entry is None or not is_active(entry):
+                    return None
+                batch[name] = entry.member.address
+        return batch
+
+    def _end(self) -> None:
+        self._has_ended = True
+        self._core.timers.cancel(self._timer)
+        self._then(self._result(self._number), self._responders)

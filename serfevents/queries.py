@@ -203,8 +203,11 @@ class Queries:
         timeout: float | None = None,
         broadcast: bool = True,
         collector: Collector | None = None,
+        to: dict[str, Address] | None = None,
     ) -> int:
         """Query all members that match the filters; return a number that identifies the query.
+
+        A direct query can name its recipients in `to` instead, so that it needs no filter.
 
         Raises:
             PayloadTooLarge: The encoded query exceeds `query_size_limit`.
@@ -231,7 +234,7 @@ class Queries:
             raise PayloadTooLarge("query", size, config.query_size_limit)
         if len(self._open) >= config.open_queries_max:
             raise QueueFull("open queries", config.open_queries_max)
-        selected = self._selected(filters)
+        selected = self._selected(filters) if to is None else to
         if broadcast:
             core.require_room(_QUERY)
         elif len(selected) > config.direct_query_max:
@@ -246,7 +249,10 @@ class Queries:
             core.query_clock.increment()
         else:
             self._direct.used()
-        return self._send(query, selected, broadcast, collector or _Reporter(core))
+        number = self._send(query, selected, broadcast, collector or _Reporter(core))
+        if to is None or core.name in to:
+            self._process(query)
+        return number
 
     def _send(
         self, query: Query, selected: dict[str, Address], broadcast: bool, collector: Collector
@@ -263,7 +269,6 @@ class Queries:
             for name, address in selected.items():
                 if name != core.name:
                     core.reply(address, name, message)
-        self._process(query)
         return opened.number
 
     def _selected(self, filters: tuple[bytes, ...]) -> dict[str, Address]:

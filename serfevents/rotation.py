@@ -7,12 +7,15 @@ encrypts with it. A failed member that recovers later would lack the new key. Th
 verification stages therefore stop the rotation if any member is listed as failed. A stopped
 rotation reports its progress, and any member can run the rotation again.
 
+Each stage needs a response from every member, so `KeyManager.ask_all` retries with the silent ones.
+
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
 steps that those manuals leave to the operator.
 """
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from attrs import evolve
@@ -37,17 +40,22 @@ KEY_SIZES: Final = (16, 24, 32)
 #: Maximum number of failed members that are named in `RotationStopped.reason`.
 NAMES_SHOWN: Final = 5
 
+#: The stages on which the use of the new key and the removal of the old ones rely.
+_VERIFICATIONS: Final = (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED)
+
 
 class KeyRotation:
     """Runs rotations of the gossip encryption key, at most one at a time."""
 
-    __slots__ = ("_core", "_manager", "_rotation", "_table")
+    __slots__ = ("_core", "_manager", "_rotation", "_table", "_verified")
 
     def __init__(self, core: Core, table: MemberTable, manager: KeyManager) -> None:
         self._core = core
         self._table = table
         self._manager = manager
         self._rotation: Rotation | None = None
+        # The members that responded to the latest of `_VERIFICATIONS`.
+        self._verified: Container[str] = ()
 
     @property
     def running(self) -> Rotation | None:
@@ -81,29 +89,30 @@ class KeyRotation:
         """
         match rotation.stage:
             case Stage.INSTALL:
-                self._manager.ask(KeyChange.INSTALL.value, rotation.key, then=self._answered)
+                name, key = KeyChange.INSTALL.value, rotation.key
             case Stage.USE:
-                self._manager.ask(KeyChange.USE.value, rotation.key, then=self._answered)
+                name, key = KeyChange.USE.value, rotation.key
             case Stage.REMOVE if rotation.old_keys:
-                old = rotation.old_keys[0]
-                self._manager.ask(KeyChange.REMOVE.value, old, then=self._answered)
+                name, key = KeyChange.REMOVE.value, rotation.old_keys[0]
             case Stage.DONE:
                 self._rotation = None
                 self._core.emit(RotationAdvanced(rotation))
+                return
             case _:
-                self._manager.ask(LIST_KEYS, then=self._answered)
+                name, key = LIST_KEYS, b""
+        self._manager.ask_all(name, key, self._answered)
 
-    def _answered(self, result: KeysAnswered) -> None:
+    def _answered(self, result: KeysAnswered, responders: Container[str]) -> None:
         """Start the next stage if `result` shows that all members completed the current stage.
 
-        Otherwise, stop the rotation and emit `RotationStopped`. The rotation also stops if the
-        stage `VERIFY_INSTALLED` or `VERIFY_USED` finds a failed or newly joined member, because
-        that member may lack the new key.
+        Otherwise, stop the rotation and emit `RotationStopped`.
         """
         rotation = self._rotation
         if rotation is None:
             return
-        reason = result.error or _fault(rotation, result) or self._absentees(rotation, result)
+        if rotation.stage in _VERIFICATIONS:
+            self._verified = responders
+        reason = result.error or _fault(rotation, result) or self._unverified(rotation)
         if reason:
             self._stop(rotation, reason, result)
             return
@@ -116,22 +125,22 @@ class KeyRotation:
         except (QueueFull, PayloadTooLarge) as error:
             self._stop(rotation, str(error), None)
 
-    def _absentees(self, rotation: Rotation, result: KeysAnswered) -> str:
-        """Return a reason to stop if a member has failed or joined mid-rotation; otherwise "".
+    def _unverified(self, rotation: Rotation) -> str:
+        """Return a reason to stop if the next step could lock a member out; otherwise "".
 
-        A failed or newly joined member may lack the new key, so the next stage could leave that
-        member unable to communicate with the cluster. The check applies only in the stages
-        `VERIFY_INSTALLED` and `VERIFY_USED`.
+        Such a step uses the new key or removes an old one. Members are compared by name, because a
+        count would let one that has responded and left stand in for one that has joined.
         """
-        if rotation.stage not in (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED):
+        if rotation.stage in _VERIFICATIONS:
+            if failed := sorted(self._table.failed):
+                names = ", ".join(failed[:NAMES_SHOWN]) + ", ..." * (len(failed) > NAMES_SHOWN)
+                return (
+                    f"failed members would be locked out: {names}; wait until those members are "
+                    "back, or remove them with force_leave"
+                )
+        elif rotation.stage is not Stage.REMOVE or len(rotation.old_keys) <= 1:
             return ""
-        if failed := sorted(self._table.failed):
-            names = ", ".join(failed[:NAMES_SHOWN]) + ", ..." * (len(failed) > NAMES_SHOWN)
-            return (
-                f"failed members would be locked out: {names}; wait until those members are "
-                "back, or remove them with force_leave"
-            )
-        if self._table.active_count > result.responses:
+        if any(entry.member.name not in self._verified for entry in self._table.active):
             return "a member joined during the rotation; run the rotation again"
         return ""
 

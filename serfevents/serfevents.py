@@ -841,7 +841,8 @@ class SerfEvents:
 
         Outputs: `RotationAdvanced` after each stage. `RotationStopped` reports that the rotation
         ended early. That happens, for example, if a stage fails, or if a member is listed as failed
-        when the installation or use of the new key is verified.
+        when the installation or use of the new key is verified. A member that does not respond to a
+        stage's query is asked directly, up to 16 times, before the stage fails.
 
         Args:
             rotation: The new key. To retry a rotation that ended early, pass its `Rotation`

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 import base64
+import sys
+from contextlib import ExitStack
 from functools import partial
+from random import Random
 
 import pytest
 
-from tests.interop.agents import until
+from memberlist import Keyring
+from serfevents import Config, RotationStopped, Stage
+from serfevents.wire.codec import decode_query_response
+from serfevents.wire.messages import MessageType
+from shoal import SerfAgent
+from tests.interop.agents import Agent, until
 from tests.interop.conftest import StartAgent, StartMember
+from tests.support.hosts import Running
+from tests.support.releases import LAST, unpack
 
 pytestmark = pytest.mark.interop
 
@@ -56,3 +66,42 @@ def test_keys_are_rotated_while_the_pool_runs(agent: StartAgent, member: StartMe
     assert us.of("MemberFailed") == []
     assert us.of("PacketRejected") == []
     until(lambda: them.status("us") == other.status("us") == "alive")
+
+
+def test_serf_and_the_last_release_respond_to_a_rotations_retries(agent, tmp_path) -> None:
+    class Released(Agent):
+        path = f"PYTHONPATH={unpack(tmp_path / 'release', LAST)}"
+        program = ("env", path, sys.executable, "-P", "-m", "shoal", "agent")
+
+    def make(address, now):
+        events = Config(query_timeout_mult=5)
+        us = SerfAgent("us", address, events=events, rng=Random(1), now=now, keyring=Keyring([OLD]))
+        receive = us.events.receive
+
+        def lose_the_first_response_of_each_stage(payload, source, now):
+            if payload[0] == MessageType.QUERY_RESPONSE and us.events.rotation:
+                response = us.events.rotation.stage, decode_query_response(payload).source
+                if response not in lost:
+                    lost.add(response)
+                    return
+            receive(payload, source, now)
+
+        us.events.receive = lose_the_first_response_of_each_stage
+        return us
+
+    lost = set()
+    with ExitStack() as stack:
+        peers = [agent("serf", key=OLD, keyring=True)]
+        peers.append(Released("released", tmp_path, key=OLD, keyring=True))
+        stack.callback(peers[1].kill)
+        us = Running("asyncio", make)
+        stack.callback(us.close)
+        assert all(peer.join(us.address) for peer in peers)
+        until(lambda: len(us.ask(lambda it: it.members)) == 3)
+
+        us.call(lambda it, now: it.rotate_keys(NEW, now))
+        until(lambda: us.ask(lambda it: it.events.rotation is None))
+
+        assert not any(isinstance(it, RotationStopped) for it in us.events)
+        assert [peer.keys() for peer in peers] == [[NEW], [NEW]]
+        assert len(lost) == 2 * (len(Stage) - 1)

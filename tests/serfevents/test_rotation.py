@@ -18,11 +18,23 @@ from serfevents import (
     SerfEvents,
     Stage,
 )
+from serfevents.keys import BATCH_MAX, RETRIES
 from serfevents.keytext import encode_key
 from serfevents.rotation import check_rotation
 from serfevents.wire.codec import encode_key_response
-from serfevents.wire.messages import KeyResponse, Query
-from tests.serfevents.vocabulary import Told, address, answer, drain, hears, joins, machine, only
+from serfevents.wire.messages import FLAG_NO_BROADCAST, KeyResponse, Query
+from tests.serfevents.vocabulary import (
+    Sent,
+    Told,
+    address,
+    answer,
+    drain,
+    hears,
+    joins,
+    machine,
+    only,
+    wait,
+)
 
 OLD, OLDER, NEW = (bytes([number]) * 16 for number in (1, 2, 3))
 
@@ -221,11 +233,14 @@ USED = KeyResponse(
 
 def reaching(stage: Stage, knows="bc", keys=(NEW, OLD), **changes) -> tuple[SerfEvents, Query]:
     """Return a member whose rotation has reached `stage`, and that stage's query."""
-    a = machine("a", knows=knows, options={"keys": lambda: keys}, **changes)
+    ring = list(keys)
+    a = machine("a", knows=knows, options={"keys": lambda: ring}, **changes)
     a.rotate_keys(NEW, 0.0)
     while True:
         outputs = drain(a)
         for change in only(outputs, ChangeKeyring):
+            if change.change is KeyChange.REMOVE:
+                ring.remove(change.key)
             a.keyring_changed(change.number, 0.0)
         (told,) = only(outputs, Told)
         if a.rotation.stage is stage:
@@ -234,7 +249,12 @@ def reaching(stage: Stage, knows="bc", keys=(NEW, OLD), **changes) -> tuple[Serf
 
 
 def respond(a: SerfEvents, asked: Query, names, now: float = 0.0) -> None:
-    payload = encode_key_response(USED if asked.name == "_serf_list-keys" else DONE)
+    listed = (
+        evolve(USED, keys=USED.keys[:1])
+        if a.rotation and a.rotation.stage is Stage.VERIFY_REMOVED
+        else USED
+    )
+    payload = encode_key_response(listed if asked.name == "_serf_list-keys" else DONE)
     hears(a, *(answer(asked, name, payload) for name in names), now=now)
 
 
@@ -380,3 +400,147 @@ def test_a_member_that_joins_meanwhile_is_found_out(seed: int) -> None:
 
     assert isinstance(cluster.events[-1], RotationStopped)
     assert cluster.rings["a"][0] == OLD
+
+
+def test_a_member_that_responded_and_left_does_not_stand_in_for_one_that_joined() -> None:
+    a, asked = reaching(Stage.VERIFY_USED)
+    respond(a, asked, "c")
+    a.member_left("c", 0.0)
+    joins(a, "d")
+
+    respond(a, asked, "b")
+
+    (stopped,) = only(drain(a), RotationStopped, Told)
+    assert "a member joined" in stopped.reason
+
+
+def test_a_second_old_key_is_not_removed_after_a_member_has_joined() -> None:
+    a, asked = reaching(Stage.REMOVE, keys=(NEW, OLD, OLDER))
+    joins(a, "d")
+
+    respond(a, asked, "bc")
+
+    (stopped,) = only(drain(a), RotationStopped, Told)
+    assert "a member joined" in stopped.reason
+
+
+@pytest.mark.parametrize("stage", [Stage.INSTALL, Stage.REMOVE])
+def test_a_join_does_not_stop_a_stage_that_is_followed_by_a_verification(stage: Stage) -> None:
+    a, asked = reaching(stage)
+    joins(a, "d")
+
+    respond(a, asked, "bc")
+
+    assert len(only(drain(a), RotationAdvanced)) == 1
+
+
+# --- silent members --------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("stage", [stage for stage in Stage if stage is not Stage.DONE])
+def test_only_a_silent_member_is_asked_again_and_its_response_completes_the_stage(stage) -> None:
+    a, asked = reaching(stage)
+    respond(a, asked, "b")
+
+    (sent,) = wait(a, asked.timeout)
+    again = sent.message
+    assert (sent.to, again.name, again.payload) == ("c", asked.name, asked.payload)
+    assert again.flags == FLAG_NO_BROADCAST
+
+    respond(a, again, "c", asked.timeout)
+    assert len(only(drain(a), RotationAdvanced)) == 1
+
+
+def test_a_slow_response_counts_and_a_member_counts_once() -> None:
+    a, asked = reaching(Stage.VERIFY_USED)
+    sent = wait(a, asked.timeout + 2.5)
+    first, second, third = (each.message for each in sent if each.to == "b")
+
+    respond(a, first, "b")
+    respond(a, second, "b")
+    assert drain(a) == []
+
+    respond(a, first, "c")
+    respond(a, third, "bcd")
+    outputs = wait(a, asked.timeout * 2)
+    assert [it.rotation.stage for it in only(outputs, RotationAdvanced)] == [Stage.REMOVE]
+
+
+def test_a_member_that_stays_silent_stops_the_rotation_and_keeps_its_old_key() -> None:
+    a, asked = reaching(Stage.VERIFY_USED)
+    respond(a, asked, "b")
+
+    *sent, stopped = only(wait(a, 100.0), Sent, RotationStopped, ChangeKeyring)
+
+    assert [(each.to, each.message.name) for each in sent] == [("c", asked.name)] * RETRIES
+    assert stopped.rotation.stage is Stage.VERIFY_USED
+    assert stopped.reason == "2/3 nodes reported success"
+    a.check_invariants()
+
+
+@pytest.mark.parametrize("end", ["failed", "reaped", "error", "shutdown"])
+def test_the_retries_end_when_the_stage_cannot_succeed(end: str) -> None:
+    a, asked = reaching(Stage.USE, reap_interval=0.1, tombstone_timeout=0)
+    now = asked.timeout
+    again = wait(a, now)[0].message
+
+    if end == "error":
+        hears(a, answer(again, "b", encode_key_response(KeyResponse(result=False))), now=now)
+    elif end == "shutdown":
+        a.shutdown(now)
+    elif end == "reaped":
+        a.member_left("b", now)
+    else:
+        a.member_failed("b", now)
+    respond(a, again, "c", now)
+
+    (stopped,) = only(drain(a) + wait(a, 100.0), Sent, RotationStopped, RotationAdvanced)
+    assert stopped.rotation.stage is Stage.USE
+
+
+def test_a_member_that_stops_asks_nobody_again() -> None:
+    a, _ = reaching(Stage.USE)
+
+    a.shutdown(0.0)
+
+    assert [type(each) for each in drain(a)] == [RotationStopped]
+    a.check_invariants()
+
+
+@pytest.mark.parametrize(("limit", "size"), [(1000, BATCH_MAX), (50, 50)])
+def test_silent_members_are_asked_in_one_batch_for_each_gossip_interval(limit, size) -> None:
+    names = [f"n{number}" for number in range(2 * size + 1)]
+    a, asked = reaching(Stage.INSTALL, names, direct_query_max=limit)
+
+    batches = [wait(a, asked.timeout + 0.01 + 0.2 * tick) for tick in range(4)]
+
+    assert [len(batch) for batch in batches] == [size, size, 1, 0]
+    assert {sent.to for batch in batches for sent in batch} == set(names)
+
+
+def test_a_retry_does_not_ask_a_member_that_has_responded_meanwhile() -> None:
+    a, asked = reaching(Stage.INSTALL, "bc", direct_query_max=1)
+    to_c, to_b, _ = wait(a, asked.timeout + 1.3)
+    assert (to_c.to, to_b.to) == ("c", "b")
+
+    respond(a, to_b.message, "b")
+
+    assert {sent.to for sent in only(wait(a, 100.0), Sent)} == {"c"}
+
+
+def test_a_retry_waits_for_room_among_the_open_queries() -> None:
+    a, asked = reaching(Stage.INSTALL, "b", open_queries_max=1)
+
+    assert len(wait(a, asked.timeout * 2)) == 1
+    assert len(wait(a, asked.timeout * 2 + 1)) == 1
+
+
+def test_the_rotating_member_is_asked_again_if_its_own_keyring_is_slow() -> None:
+    a = machine("a", options={"keys": lambda: (OLD,)})
+    a.rotate_keys(NEW, 0.0)
+    drain(a)
+
+    (again,) = wait(a, a.default_query_timeout)
+    a.keyring_changed(again.number, 0.0)
+
+    assert len(only(drain(a), RotationAdvanced)) == 1
