@@ -439,7 +439,9 @@ class Membership:
 
         Return False, and apply nothing, if `ltime` is too far ahead of the local Lamport clock.
         """
-        core = self._core
+        core, entry = self._core, self._table.get(name)
+        if entry is not None and ltime <= entry.status_ltime and evidence == NO_INTENT:
+            return True  # Nearly all of a periodic exchange is known already.
         if not self._is_plausible(name, ltime, source):
             return False
         if name == core.name and ltime > self._own().status_ltime and not core.leaving:

@@ -66,6 +66,17 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
     """
     if not meta.startswith(MAGIC):
         return MappingProxyType({"role": meta.decode("utf-8", "surrogateescape")})
+    try:
+        tags = msgpack.unpackb(meta[1:], unicode_errors="surrogateescape", max_array_len=0)
+    except (ValueError, TypeError):
+        tags = None
+    if type(tags) is not dict or not {*map(type, tags), *map(type, tags.values())} <= {str}:
+        tags = _leading_tags(meta)
+    return MappingProxyType(tags)
+
+
+def _leading_tags(meta: bytes) -> dict[str, str]:
+    """Decode the tags one by one, up to the first that is corrupt; also accept binary values."""
     tags: dict[str, str] = {}
     # Reject arrays: no tag is an array, and msgpack preallocates their claimed length.
     unpacker = msgpack.Unpacker(raw=True, max_buffer_size=max(len(meta), 1), max_array_len=0)
@@ -79,7 +90,7 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
             tags[name.decode("utf-8", "surrogateescape")] = text
     except (ValueError, TypeError, msgpack.OutOfData):
         pass
-    return MappingProxyType(tags)
+    return tags
 
 
 def check_tags(tags: Mapping[str, str]) -> None:

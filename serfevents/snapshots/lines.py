@@ -14,8 +14,9 @@ Source: serf/snapshot.go replay and the functions that call tryAppend.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from ipaddress import AddressValueError, IPv4Address, IPv6Address
+from ipaddress import AddressValueError, IPv6Address
 from typing import Final, assert_never
 
 from serfevents.errors import DecodeError
@@ -38,6 +39,9 @@ NAME_MAX: Final = 65_535
 
 # Maximum size of a line without its line break: a name, an address and the fixed text.
 LINE_MAX: Final = NAME_MAX + 65
+
+# What `ipaddress.IPv4Address` accepts. Its parser would take half the time of reading a file.
+_IPV4: Final = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 
 
 def encode_record(record: Record) -> bytes:
@@ -194,9 +198,9 @@ def _parse_address(text: bytes) -> Address | None:
         return None
     if not 0 < (port := int(digits)) < 65536:
         return None
+    if not (host.startswith("[") and host.endswith("]") and "%" not in host):
+        return (host, port) if _IPV4.fullmatch(host) else None
     try:
-        if host.startswith("[") and host.endswith("]") and "%" not in host:
-            return str(IPv6Address(host[1:-1])), port
-        return str(IPv4Address(host)), port
+        return str(IPv6Address(host[1:-1])), port
     except AddressValueError:
         return None

@@ -62,3 +62,16 @@ def test_arrays_instead_of_tags_cost_no_more_than_their_bytes() -> None:
 
     assert tags == {"a": "b"}
     assert peak < 50_000  # with room for each claim: 700 kB
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        b"\x81\xc4\x01a\xa1b",  # a binary name
+        b"\x81\xa1a\xc4\x01b",  # a binary value
+        b"\x81\xa1a\xa1b\x00",  # a byte after the map
+        b"\x83\xa1a\xa1b\xa1c\x01\xa1d\xa1e",  # a number among the values
+    ],
+)
+def test_unusual_tags_are_read_as_far_as_they_are_text(rest: bytes) -> None:
+    assert decode_tags(b"\xff" + rest) == {"a": "b"}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import IPv4Address
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -144,3 +146,18 @@ def test_a_parsed_line_round_trips(line: bytes) -> None:
 
     if record is not None:
         assert decode_line(encode_record(record)[:-1]) == record
+
+
+OCTETS = ["0", "9", "10", "99", "100", "199", "200", "249", "255", "256", "260", "300", "1000"]
+
+
+@pytest.mark.parametrize("octet", [*OCTETS, "", "00", "01", "+1", "1 ", "1.1", "\u0661"])
+def test_an_ipv4_address_is_valid_as_in_the_standard_library(octet: str) -> None:
+    for host in (f"{octet}.2.3.4", f"1.2.3.{octet}"):
+        try:
+            IPv4Address(host)
+        except ValueError:
+            with pytest.raises(ValueError, match="valid IP address"):
+                encode_record(Alive("a", (host, 1)))
+        else:
+            assert decode_line(f"alive: a {host}:1".encode()) == Alive("a", (host, 1))
