@@ -176,12 +176,16 @@ class Exchanges:
     def _send_local_state(self, stream: Stream, *, join: bool) -> None:
         """Send a push/pull message with the member table and the application state.
 
-        Application state that exceeds `user_state_size_max` is omitted.
+        Application state that exceeds `user_state_size_max` is omitted, and reported.
         """
         state = self._user_state(join)
         check_not_coroutine(state, "user_state")
-        if len(state) > self._core.config.user_state_size_max:
-            self._core.stats.reject("user-state-too-large")
+        if len(state) > (limit := self._core.config.user_state_size_max):
+            detail = (
+                f"this member's user state has {len(state)} bytes, and was not sent; "
+                f"user_state_size_max is {limit}"
+            )
+            self._core.reject(stream.peer, "user-state-too-large", detail)
             state = b""
         self.streams.send(stream, *push_pull_parts(join, self._table, state))
 

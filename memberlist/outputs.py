@@ -601,7 +601,8 @@ class StateRefused:
 class PacketRejected:
     """A packet, or a part of one, was dropped.
 
-    The event also reports invalid member records that were skipped in a push/pull.
+    The event also reports invalid member records that were skipped in a push/pull, and this
+    member's user state if it is too large to send. `source` is then the peer.
 
     Attributes:
         source: The packet's source address.

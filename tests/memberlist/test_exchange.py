@@ -327,13 +327,16 @@ def test_entries_that_describe_no_member_are_left_out_counted_and_reported() -> 
     assert a.stats.rejected == {"bad-name": 1}
 
 
-def test_a_user_state_above_its_limit_stays_at_home_and_is_counted() -> None:
+def test_a_user_state_above_its_limit_is_omitted_and_reported() -> None:
     a = machine("a", user_state_size_max=8, options={"user_state": lambda _: b"123456789"})
     stream = accepts(a, now=1.0)
 
     tells(a, stream, push_pull(node("b")), now=1.0)
 
-    assert speech(a)[0] == Said(1, push_pull(a.node))
+    rejected, response, *_ = speech(a)
+    assert response == Said(1, push_pull(a.node))
+    assert (rejected.source, rejected.reason) == (address("b"), "user-state-too-large")
+    assert "9 bytes, and was not sent; user_state_size_max is 8" in rejected.detail
     assert a.stats.rejected == {"user-state-too-large": 1}
 
 
