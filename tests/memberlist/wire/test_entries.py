@@ -54,6 +54,7 @@ def check_agreement(rest):
     if node is not None:
         expected = _state_of(decode_fields(NODE_STATE_PREFIX + rest, exact=True))
         assert (node, node.ip, node.wire) == (expected, expected.ip, _alive(expected)), rest
+        assert piece(expected) == rest
     return node
 
 
@@ -101,6 +102,14 @@ def test_entries_share_their_records_with_gossip():
     assert nodes == [gossiped, None, new, dead]
     assert nodes[0] is shared
     assert nodes[2] is decode_gossip(_alive(new))
+
+
+def test_a_received_entry_is_not_encoded_again():
+    rest = piece(member("received"))
+
+    (node,) = decode_canonical_node_states([rest])
+
+    assert node.wire_state == NODE_STATE_PREFIX + rest
 
 
 def test_a_memo_stays_bounded_when_it_is_filled_in_bulk():
