@@ -1,6 +1,6 @@
 """Compare simulated events and queries in clusters of up to 1,000 members with formulas.
 
-`python -m tests.benchmarks.serf_figures` prints two tables in a few minutes. The output is
+`python -m tests.benchmarks.serf_figures` prints its tables in a few minutes. The output is
 deterministic for a given seed. Each member is a `SerfAgent` (membership, events and coordinates) in
 memberlist's simulator. Gossip uses Serf's LAN profile, with one round to 3 members every 200 ms.
 Compression and invariant checks are disabled.
@@ -25,6 +25,11 @@ With relay factor r, each response is also relayed through r members. A response
 direct packet is lost and each of the r relay paths loses one of its two packets. The table shows
 the fraction of acknowledgements and responses that arrive within the default timeout, counting all
 members including the originator.
+
+Small clusters (`--small` prints only these): 1,000 events, two seconds apart, among five and nine
+members without periodic state exchanges; the table counts those that missed some member. Then one
+of ten members fires as fast as `fire` accepts events. The rate is that of the 100 seconds that
+follow the first 100, in which the queues fill.
 """
 
 from __future__ import annotations
@@ -35,12 +40,13 @@ import math
 import statistics
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 import memberlist
 import serfevents
 from memberlist.testing import Birth, Cluster
-from serfevents import QueryFinished, QueryReceived, UserEventReceived
+from serfevents import QueryFinished, QueryReceived, QueueFull, UserEventReceived
 from shoal.serf.agent import SerfAgent
 
 SIZES = (10, 30, 100, 300, 1000)
@@ -95,11 +101,11 @@ class Crowd(Cluster):
         finished: Query number -> the query's `QueryFinished` output.
     """
 
-    def __init__(self, members: int, seed: int) -> None:
+    def __init__(self, members: int, seed: int, **changes: Any) -> None:
         super().__init__(
             make_agent,
             seed=seed,
-            config=memberlist.Config.lan(app_versions=(2, 5, 5), compression=False),
+            config=SerfAgent.CONFIG.changed(compression=False, **changes),
             view=lambda agent: agent.membership,
             trace=False,
             check=False,
@@ -152,6 +158,31 @@ def answered(
     return outcomes
 
 
+def sustained_rate(crowd: Crowd, size: int, seconds: int = 100) -> float:
+    """Return the events a second that `fire` accepts once the queues are full."""
+    interval, fired = crowd.config.gossip_interval, [0]
+    for _ in range(2):
+        fired.append(fired[-1])
+        for _ in range(round(seconds / interval)):
+            with suppress(QueueFull):
+                while True:
+                    crowd.call("n1", "fire", "load", bytes(size))
+                    fired[-1] += 1
+            crowd.run(interval)
+    return (fired[2] - fired[1]) / seconds
+
+
+def print_small(seed: int) -> None:
+    print("\nsmall clusters")
+    for members in (5, 9):
+        told = spread(Crowd(members, seed, push_pull_interval=0), 1000)
+        missed = sum(len(rounds) < members for rounds in told)
+        print(f"{members:8} members: {missed} of {len(told)} events missed some member")
+    for size in (100, 400):
+        rate = sustained_rate(Crowd(10, seed), size)
+        print(f"{10:8} members: {rate:.1f} events of {size} bytes a second")
+
+
 def print_events(sizes: Sequence[int], seed: int) -> None:
     print("event dissemination: gossip rounds of 0.2 s to 3 members")
     print(
@@ -198,15 +229,20 @@ def print_queries(members: int, factors: Sequence[int], seed: int) -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Print both tables."""
+    """Print the tables."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.serf_figures")
     parser.add_argument("--seed", type=int, default=1, help="(default: %(default)s)")
     parser.add_argument("--sizes", type=int, nargs="*", default=SIZES, help="sizes for table 1")
     parser.add_argument("--members", type=int, default=1000, help="size for table 2; 0 skips it")
+    parser.add_argument("--small", action="store_true", help="print only table 3")
     options = parser.parse_args(arguments)
+    if options.small:
+        print_small(options.seed)
+        return
     print_events(options.sizes, options.seed)
     if options.members:
         print_queries(options.members, (0, 1, 2, 3), options.seed)
+    print_small(options.seed)
 
 
 if __name__ == "__main__":
