@@ -43,7 +43,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-import memberlist
 import serfevents
 from memberlist.testing import Birth, Cluster
 from serfevents import QueryFinished, QueryReceived, QueueFull, UserEventReceived
