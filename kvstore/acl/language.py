@@ -6,15 +6,16 @@ prefix: `key "web/"` covers every key that begins with `web/`. `parse_rules` lim
 depth of its input. Every `RulesError` includes a line number.
 
 Unlike Consul, this parser rejects unknown rule types and fields. Consul ignores them, so a misspelt
-rule in Consul can silently grant too much or too little access.
+rule in Consul can silently grant too much or too little access. Where rules conflict, `Policy`'s
+precedence applies also to a level with capitals, which Consul ranks lowest, and to a repeated rule
+without a label, of which Consul keeps the last.
 
 Source: Consul acl/policy.go (parseCurrent, parseLegacy), and the same file in Consul 0.4.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from kvstore.acl.hcl import Item, Reader, Value
 from kvstore.acl.rules import LABELLED, RULES_MAX, UNLABELLED, Level, Rule
@@ -30,10 +31,15 @@ _LEGACY: Final = frozenset(
 )
 _CURRENT: Final = frozenset(LABELLED) | frozenset(UNLABELLED)
 _LEVELS: Final = {level.name.lower(): level for level in Level}
+#: Consul's decoder reads JSON's `null` as an empty string.
+_EMPTY: Final = ("", None)
 
 
 def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
     r"""Parse access control rules in Consul's syntax, and return them in document order.
+
+    Keywords and levels may have any letter case. An empty level for `intentions`, or for a resource
+    without labels such as `operator`, means that none is set.
 
     Args:
         text: The rules, in at most `TEXT_LENGTH_MAX` characters. The text is parsed as JSON if its
@@ -56,7 +62,7 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
             f"the document has {len(text)} characters; the limit is {TEXT_LENGTH_MAX}", 1, 1
         )
     reader = Reader(text, DEPTH_MAX, universal=True)
-    rules = list(_rules(reader, reader.document(), legacy=legacy))
+    rules = _rules(reader, reader.document(), legacy=legacy)
     if legacy:
         # Keep only the last rule for each label, at the list position of the label's first rule.
         rules = list({(rule.resource, rule.label): rule for rule in rules}.values())
@@ -95,50 +101,59 @@ def fields(value: Value) -> tuple[Item, ...] | None:
     return tuple(item for each in value if isinstance(each, tuple) for item in each)
 
 
-def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> Iterator[Rule]:
-    """Convert the top-level items of a parsed document to access control rules, and yield them.
+def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> list[Rule]:
+    """Convert the top-level items of a parsed document to access control rules.
 
     Raise `RulesError` if a rule is invalid or if there are more than `RULES_MAX` rules.
     """
     known = _LEGACY if legacy else _CURRENT
-    count = 0
+    rules: list[Rule] = []
+    unset: dict[str, int] = {}  # An empty level removes its resource's rules before this position.
     for item in items:
-        resource = item.name
+        resource = item.name.lower()
         prefix = resource.endswith("_prefix") and not legacy
         if prefix:
             resource = resource.removesuffix("_prefix")
         if resource not in known or (prefix and resource in UNLABELLED):
             raise reader.error(f"unknown rule type {item.name!r}", item.offset)
-        if resource in UNLABELLED:
-            found = [Rule(resource, level=_level(reader, item))]
+        if resource in UNLABELLED and item.value in _EMPTY:
+            unset[resource] = len(rules)
+        elif resource in UNLABELLED:
+            rules.append(_rule(reader, item, resource, level=_level(reader, item)))
         else:
-            found = [
+            rules += [
                 _labelled(reader, resource, label, prefix=prefix or legacy)
                 for label in _object(reader, item)
             ]
-        count += len(found)
-        if count > RULES_MAX:
+        if len(rules) > RULES_MAX:
             raise reader.error(f"the document has more than {RULES_MAX} rules", item.offset)
-        yield from found
+    return [rule for at, rule in enumerate(rules) if at >= unset.get(rule.resource, 0)]
 
 
 def _labelled(reader: Reader, resource: str, label: Item, *, prefix: bool) -> Rule:
     """Build the `Rule` for one labelled block, such as `key "web/" { policy = "read" }`."""
-    levels: dict[str, Level] = {}
+    levels: dict[str, Level | None] = {}
     for item in _object(reader, label):
-        if item.name != "policy" and (item.name, resource) != ("intentions", "service"):
+        name = item.name.lower()
+        if name != "policy" and (name, resource) != ("intentions", "service"):
             raise reader.error(
                 f"unknown field {item.name!r} in a rule of type {resource}", item.offset
             )
-        if item.name in levels:
-            raise reader.error(f"the field {item.name} is given twice", item.offset)
-        levels[item.name] = _level(reader, item)
-    if "policy" not in levels:
+        if name in levels:
+            raise reader.error(f"the field {name} is given twice", item.offset)
+        is_unset = name == "intentions" and item.value in _EMPTY
+        levels[name] = None if is_unset else _level(reader, item)
+    if (level := levels.get("policy")) is None:
         raise reader.error(f"the rule for {label.name!r} has no policy field", label.offset)
+    return _rule(reader, label, resource, label.name, level, prefix, levels.get("intentions"))
+
+
+def _rule(reader: Reader, item: Item, *arguments: Any, **named: Any) -> Rule:
+    """Build a `Rule`, and report an invalid one at the position of `item`."""
     try:
-        return Rule(resource, label.name, levels["policy"], prefix, levels.get("intentions"))
+        return Rule(*arguments, **named)
     except ValueError as error:
-        raise reader.error(str(error), label.offset) from error
+        raise reader.error(str(error), item.offset) from error
 
 
 def _object(reader: Reader, item: Item) -> tuple[Item, ...]:
@@ -149,7 +164,7 @@ def _object(reader: Reader, item: Item) -> tuple[Item, ...]:
 
 
 def _level(reader: Reader, item: Item) -> Level:
-    level = _LEVELS.get(item.value) if isinstance(item.value, str) else None
+    level = _LEVELS.get(item.value.lower()) if isinstance(item.value, str) else None
     if level is None:
         raise reader.error(f"{item.name} must be one of {', '.join(_LEVELS)}", item.offset)
     return level

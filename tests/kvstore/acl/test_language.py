@@ -112,7 +112,11 @@ def test_rules_of_one_label_are_all_kept() -> None:
         ('operator_prefix "a" { policy = "read" }', 1, 1, "unknown rule type 'operator_prefix'"),
         ('key "a" { policy = "sudo" }', 1, 11, "policy must be one of deny, read, list, write"),
         ('key "a" { policy = {} }', 1, 11, "policy must be one of deny, read, list, write"),
-        ('operator = ""', 1, 1, "operator must be one of deny, read, list, write"),
+        ('key "a" { policy = "" }', 1, 11, "policy must be one of deny, read, list, write"),
+        ('key "a" { policy = " read" }', 1, 11, "policy must be one of deny, read, list, write"),
+        ("operator = 0", 1, 1, "operator must be one of deny, read, list, write"),
+        ('\noperator = "List"', 2, 1, "the level list is valid only for keys, not for operator"),
+        ('key "a" { policy = "read" Policy = "deny" }', 1, 27, "the field policy is given twice"),
         ('key "a" { polcy = "read" }', 1, 11, "unknown field 'polcy' in a rule of type key"),
         (
             'key "a" { intentions = "read" }',
@@ -248,3 +252,30 @@ def test_line_ends_and_byte_order_marks_change_nothing(mark: str, end: str) -> N
 
 def test_a_label_keeps_a_cr_and_a_byte_order_mark() -> None:
     assert parse_rules('key "\ufeffa\rb" { policy = "deny" }')[0].label == "\ufeffa\rb"
+
+
+@pytest.mark.parametrize("legacy", [False, True])
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ('key "A" { policy = "Write" }', 'key "A" { policy = "write" }'),
+        ('KEY "A" { POLICY = "LIST" }', 'key "A" { policy = "list" }'),
+        ('{"Key": {"A": {"Policy": "Deny"}}}', 'key "A" { policy = "deny" }'),
+        ('Operator = "READ"', 'operator = "read"'),
+        (
+            'service "a" { policy = "read" Intentions = "Write" }',
+            'service "a" { policy = "read" intentions = "write" }',
+        ),
+        ('service "a" { policy = "read" intentions = "" }', 'service "a" { policy = "read" }'),
+        ('operator = "" keyring = "read"', 'keyring = "read"'),
+        ('{"operator": null}', ""),
+        ('operator = "write" keyring = "read" operator = ""', 'keyring = "read"'),
+        ('operator = "" operator = "read"', 'operator = "read"'),
+    ],
+)
+def test_capitals_and_empty_levels_are_read_as_by_consul(text, meant, legacy):
+    assert parse_rules(text, legacy=legacy) == parse_rules(meant, legacy=legacy)
+
+
+def test_capitals_are_ignored_in_a_prefix_keyword_but_kept_in_its_label():
+    assert parse_rules('Key_Prefix "A" { policy = "read" }') == (Rule("key", "A", READ, True),)
