@@ -56,6 +56,8 @@ spellings = pytest.mark.parametrize(
         (asyncio.gather, asyncio.gather),
         (wait_for, asyncio.shield),
         (in_group, in_group),
+        (asyncio.gather, shielded),
+        (in_group, lambda call: in_group(directly(call))),
     ],
 )
 
@@ -171,22 +173,32 @@ def test_the_cleanup_releases_its_own_hold(is_free_after, interrupt, acquire, re
     assert is_free_after(program)
 
 
-@pytest.mark.parametrize(("release", "stops"), [(directly, False), (asyncio.shield, True)])
-def test_a_worker_that_finishes_after_ctrl_c_releases_its_hold(is_free_after, release, stops):
+@pytest.mark.parametrize(
+    ("acquire", "release", "stops", "is_free"),
+    [
+        (directly, directly, False, True),
+        (directly, shielded, False, True),
+        (asyncio.gather, shielded, True, True),  # A task that waits for the stop is no holder.
+        (asyncio.gather, directly, False, False),  # The worker could be the main task's helper.
+    ],
+)
+def test_a_worker_that_finishes_after_ctrl_c_releases_unless_the_main_task_may_be_the_holder(
+    is_free_after, acquire, release, stops, is_free
+):
     async def program(store):
         async def work():
             main.cancel()
             await stopping.wait()
 
         main, stopping = asyncio.current_task(), asyncio.Event()
-        worker = asyncio.create_task(holding(lock(store), asyncio.gather, release, work), name="w")
+        worker = asyncio.create_task(holding(lock(store), acquire, release, work), name="w")
         try:
             await asyncio.Event().wait()
         finally:
             stopping.set()
             await (store.stop() if stops else worker)
 
-    assert is_free_after(program)
+    assert is_free_after(program) == is_free
 
 
 async def handle_a_failure():
