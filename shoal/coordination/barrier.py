@@ -16,6 +16,7 @@ from typing import Final
 from kvstore.commands import Check, Delete, Get, Put, Range, Txn
 from kvstore.entry import Entry
 from kvstore.results import GetOk, PutOk, RangeOk, TxnOk
+from shoal import timeouts
 from shoal.coordination.acquisition import RELEASE_TIMEOUT, Deadline
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, expect, one_key
@@ -214,7 +215,8 @@ class Barrier(PublicObject):
                 raise
         finally:
             if party is not None and party.session.is_alive:
-                await asyncio.wait([store.spawn(party.release())], timeout=RELEASE_TIMEOUT)
+                with timeouts.shield_from_anyio():
+                    await asyncio.wait([store.spawn(party.release())], timeout=RELEASE_TIMEOUT)
         if party is None or not party.has_passed:
             text = f"barrier {self._name!r}: {self._parties} parties did not arrive in {timeout} s"
             raise TimeoutError(text)

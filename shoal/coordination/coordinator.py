@@ -6,6 +6,7 @@ from abc import abstractmethod
 from types import TracebackType
 from typing import Self
 
+from shoal import timeouts
 from shoal.coordination.api import CoordinationAPI
 
 
@@ -42,7 +43,8 @@ class Coordinator(CoordinationAPI):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.stop()
+        with timeouts.shield_from_anyio():
+            await self.stop()
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""

@@ -59,7 +59,8 @@ class _Keeper:
             await self.write()
         except BaseException:
             self._leave()
-            await self.stop(RELEASE_TIMEOUT)
+            with timeouts.shield_from_anyio():
+                await self.stop(RELEASE_TIMEOUT)
             raise
         self._task = self._store.spawn(self._keep())
 
@@ -218,7 +219,8 @@ class Registration(PublicObject):
         keeper = self._abandon()
         if keeper is not None and kind is not GeneratorExit:
             timeout = RELEASE_TIMEOUT if kind is asyncio.CancelledError else self._ttl
-            await self._store.run(keeper.stop(timeout))
+            with timeouts.shield_from_anyio(RELEASE_TIMEOUT):
+                await self._store.run(keeper.stop(timeout))
 
     def _abandon(self) -> _Keeper | None:
         """End the registration without waiting; any thread may call this.

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import sys
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from contextvars import ContextVar
 from math import inf
 from typing import Any, Final, Generic, Protocol, TypeVar
 
+from shoal import timeouts
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_timeout
 from shoal.errors import NotRunning, Refused, ShoalError
@@ -89,10 +91,14 @@ class Worker(Generic[_J]):
             self._is_stopping = True
             for task in self._idle:
                 task.cancel()
+            # Only a second cancellation ends the grace period, but AnyIO repeats the first.
+            is_cancelled = isinstance(sys.exception(), asyncio.CancelledError)
             try:
-                await asyncio.wait(tasks, timeout=self._grace)
+                with timeouts.shield_from_anyio() if is_cancelled else nullcontext():
+                    await asyncio.wait(tasks, timeout=self._grace)
             finally:
-                outcomes = await self._end(tasks)
+                with timeouts.shield_from_anyio():
+                    outcomes = await self._end(tasks)
         if not stop.cancelled() and stop.done():
             stop.result()
         for outcome in outcomes:

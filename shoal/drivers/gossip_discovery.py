@@ -179,7 +179,8 @@ class GossipDiscovery:
                 try:
                     yield self
                 finally:
-                    await self._finish_leave()
+                    with timeouts.shield_from_anyio():
+                        await self._finish_leave()
         except TimeoutError:
             if self._block is not None and self._block.expired():
                 raise NameTaken(f"{server.name}: {_NAME_TAKEN}") from None

@@ -17,6 +17,7 @@ from contextlib import suppress
 from time import monotonic
 from typing import Any, TypeVar
 
+from shoal import timeouts
 from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
 from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.executor import Threads
@@ -128,7 +129,7 @@ class ThreadEngine:
             if not call.is_over:
                 call.answer = caller.loop.create_future()
                 self._post(call.cancel)
-                with suppress(Exception):
+                with suppress(Exception), timeouts.shield_from_anyio():
                     await call.answer
             raise
         finally:

@@ -17,6 +17,7 @@ from memberlist import Address
 from serfevents import Member as Peer
 from serfevents import QueryReceived
 from serfevents.queries import NO_FILTER
+from shoal import timeouts
 from shoal.engine import backend
 from shoal.engine.backend import Engine
 from shoal.engine.mailbox import own_loop
@@ -133,7 +134,8 @@ class Member(PublicObject):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.stop()
+        with timeouts.shield_from_anyio():
+            await self.stop()
 
     async def start(self) -> None:
         """Open the listening sockets, and try to join the cluster.

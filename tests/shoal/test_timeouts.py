@@ -1,4 +1,4 @@
-"""The correction for old versions of Python runs on every version here."""
+"""Timeouts and timers. The correction for old versions of Python runs on every version here."""
 
 import asyncio
 from contextlib import suppress
@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 
 from shoal import timeouts
+from tests.support.loops import on_both_loops
 
 
 @pytest.fixture(autouse=True, params=["default", "corrected"])
@@ -56,3 +57,24 @@ def test_only_its_own_cancellation_becomes_a_timeout(earlier, delay, block, erro
         return asyncio.current_task().cancelling()
 
     assert asyncio.run(main()) == earlier + added
+
+
+@on_both_loops
+def test_a_timer_that_is_almost_due_does_not_spin(run):
+    async def main():
+        def check():
+            calls.append(None)
+            if loop.time() < due:
+                timeouts.call_at(loop, due, check)
+            else:
+                fired.set()
+
+        loop, fired = asyncio.get_running_loop(), asyncio.Event()
+        for delay in 0, 0.0001, 0.0004, 0.0014:
+            fired.clear()
+            timeouts.call_at(loop, due := loop.time() + delay, check)
+            await fired.wait()
+
+    calls = []
+    run(main())
+    assert len(calls) <= 5

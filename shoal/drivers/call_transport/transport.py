@@ -112,12 +112,13 @@ class CallTransport:
         try:
             yield
         finally:
-            try:
-                with suppress(RuntimeError):  # The server has not started.
-                    await server.stop()
-                await self._flush()
-            finally:
-                await self._close()
+            with timeouts.shield_from_anyio():
+                try:
+                    with suppress(RuntimeError):  # The server has not started.
+                        await server.stop()
+                    await self._flush()
+                finally:
+                    await self._close()
 
     def send(self, name: str, data: bytes) -> None:
         """Queue a message for a server. Pass this method to the driver as `send`."""

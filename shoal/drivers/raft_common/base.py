@@ -11,6 +11,7 @@ from threading import get_ident
 from typing import Any, ClassVar, Generic, TypeVar
 
 from raft.statemachine import FailureCode
+from shoal import timeouts
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_common.workers import Mailbox, Worker
@@ -36,7 +37,7 @@ class BaseRunner(ABC):
         self.is_running = self.is_stopped = False
         self.failure: BaseException | None = None
         self._is_woken = False  # whether `_on_wake` is scheduled
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
         self._armed_for = self._close_by = inf
         # Completes once the storage is closed, with the exception from closing it.
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
@@ -68,7 +69,10 @@ class BaseRunner(ABC):
                 callback(argument)
             if self.is_running:
                 self._pump()
-        except Exception as error:  # noqa: BLE001
+        except (KeyboardInterrupt, SystemExit):
+            self.wake()  # The loop may run again, for the stop, and `_pump` must set the timer.
+            raise
+        except BaseException as error:  # noqa: BLE001  # A callback may raise `CancelledError`.
             self.fail(error)
             self.wake()  # for the remaining letters
 
@@ -77,7 +81,8 @@ class BaseRunner(ABC):
         if due < self._armed_for and self.is_running:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer, self._armed_for = self._loop.call_at(max(due, 0.0), self._on_timer), due
+            self._timer = timeouts.call_at(self._loop, max(due, 0.0), self._on_timer)
+            self._armed_for = due
 
     def _on_timer(self) -> None:
         # The state machine must see the messages that wait in the transport, or a blocked loop
@@ -111,7 +116,8 @@ class BaseRunner(ABC):
         self._close_by, cancellation = min(self._close_by, self._loop.time() + timeout), None
         while not self._closed.done() and (left := self._close_by - self._loop.time()) > 0:
             try:
-                await asyncio.wait([self._closed], timeout=left)
+                with timeouts.shield_from_anyio():
+                    await asyncio.wait([self._closed], timeout=left)
             except asyncio.CancelledError as raised:
                 cancellation = raised
         if not self._closed.done():

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
 from raft.statemachine.applying.chunks import OpenSnapshot, SnapshotCancelled
+from shoal import timeouts
 from shoal.drivers.raft_common.log_messages import SnapshotFailed
 from shoal.drivers.raft_common.workers import Callback, Worker, ignore
 
@@ -222,7 +223,8 @@ class Snapshotter:
                 self._close_backup = None
                 runner.worker.run(close, ignore)
                 if self._resume():
-                    await asyncio.sleep(0)  # The snapshot starts before the next backup.
+                    with timeouts.shield_from_anyio():
+                        await asyncio.sleep(0)  # The snapshot starts before the next backup.
 
     def _resume(self) -> bool:
         """Fail any postponed task, and return whether there was one.

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from raft.statemachine.health import has_leader
+from shoal import timeouts
 from shoal.drivers.raft_common.workers import ignore
 from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.status import own_problems, state_error
@@ -70,7 +71,7 @@ class WatchHub:
         self.runner = runner
         self._loop = asyncio.get_running_loop()
         self._open: set[Watch] = set()
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
         # These belong to the application thread.
         self._watches = watches
         self._asking: dict[int, Watch] = {}
@@ -118,7 +119,9 @@ class WatchHub:
         if self._timer is not None:
             self._timer.cancel()
         if due is not None and not self.runner.is_stopped:
-            self._timer = self._loop.call_at(due, self.runner.worker.run, self._expire, ignore)
+            self._timer = timeouts.call_at(
+                self._loop, due, self.runner.worker.run, self._expire, ignore
+            )
 
     # --- on the application thread
 
