@@ -13,6 +13,7 @@ from raft.arguments import check_type
 from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
 from raft.sessions.batches import Batcher, Call
 from shoal import timeouts
+from shoal.drivers.refusals import is_unsent
 
 _LOGGER: Final = logging.getLogger("shoal.raft")
 #: Minimum seconds between two warnings about a change of cluster.
@@ -51,8 +52,10 @@ class RaftClient:
             balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
             returns the result. It must not retry. It needs no timeout, because the client cancels
-            a call whose command has timed out. An exception counts as a lost reply; one caused by
-            `ConnectionRefusedError`, as an undelivered request.
+            a call whose command has timed out. An exception counts as a lost reply, unless it shows
+            that nothing was sent. Such are the failure of httpx or aiohttp to connect, if no
+            redirect, retry, middleware or custom transport may have sent the request before; and,
+            with other clients, a `ConnectionRefusedError` or an exception raised from one.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
         batch: Whether commands that are submitted in one turn of the loop share a call. That raises
@@ -74,6 +77,7 @@ class RaftClient:
         check_type(batch, bool, "batch")
         self._call = call
         self._batch = batch
+        self._request_timeout = request_timeout
         self._batcher = Batcher()
         self._unsent: list[Attempt] = []  # of this turn of the loop
         self._client = RemoteClient(
@@ -81,7 +85,7 @@ class RaftClient:
         )
         self._loop: asyncio.AbstractEventLoop | None = None
         self._timer: asyncio.Handle | None = None
-        self._armed_for = inf  # uvloop's handle has no `when` if it is due within 0.5 ms.
+        self._armed_for = inf
         self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
         self._calls: dict[asyncio.Task[None], Call] = {}
         self._losses = 0
@@ -133,7 +137,8 @@ class RaftClient:
         self._unsent.clear()
         for call in self._calls:
             call.cancel()
-        await asyncio.gather(*self._calls, return_exceptions=True)
+        with timeouts.shield_from_anyio(self._request_timeout):
+            await asyncio.gather(*self._calls, return_exceptions=True)
 
     def _own_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.get_running_loop()
@@ -159,12 +164,14 @@ class RaftClient:
             self._timer.cancel()
             self._timer = None
         if self._timer is None and due is not None:
-            self._timer, self._armed_for = loop.call_at(due, self._on_timer), due
+            self._timer, self._armed_for = timeouts.call_at(loop, due, self._on_timer), due
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._client.handle_timeout(self._own_loop().time())
-        self._pump()
+        try:
+            self._client.handle_timeout(self._own_loop().time())
+        finally:  # It reads the caller's collection of servers.
+            self._pump()
 
     def _send(self, attempt: Attempt, loop: asyncio.AbstractEventLoop) -> None:
         if not self._batch:
@@ -190,8 +197,11 @@ class RaftClient:
                 reply = bytes(memoryview(await self._call(call.server, call.encode())))
             self._last_error = None
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
-            self._last_error, cause = error, error.__cause__
-            reply = cause if isinstance(cause, ConnectionRefusedError) else error
+            self._last_error, reply = error, _as_reply(error)
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) is None or task.cancelling():
+                raise
+            reply = OSError("`call` raised CancelledError")  # as gRPC does if its channel closes
         loop = self._own_loop()
         now, changes, refused_by = (
             loop.time(),
@@ -212,3 +222,10 @@ class RaftClient:
                 call.server,
             )
         self._pump()
+
+
+def _as_reply(error: Exception) -> Exception:
+    """Return a `ConnectionRefusedError` if, and only if, the request was certainly not sent."""
+    if is_unsent(error):
+        return ConnectionRefusedError(str(error))
+    return OSError(str(error)) if isinstance(error, ConnectionRefusedError) else error

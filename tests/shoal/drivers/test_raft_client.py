@@ -212,3 +212,17 @@ def test_a_timer_that_is_almost_due_can_be_replaced_on_uvloop():
         return {error.code for error in errors}
 
     assert pytest.importorskip("uvloop").run(main()) == {"timeout"}
+
+
+@virtual
+async def test_a_call_that_raises_cancelled_error_is_retried_like_any_lost_reply(cluster):
+    async def call(name, data):
+        if failures:
+            raise failures.pop()
+        return await server.execute(data)
+
+    failures = [asyncio.CancelledError()]
+    async with alone() as server, RaftClient(["a"], call, retry_timeout=5) as client:
+        await server.ready()
+
+        assert await asyncio.wait_for(client.submit(b"1"), 1) == b"1"

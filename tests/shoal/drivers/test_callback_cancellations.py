@@ -1,0 +1,53 @@
+"""A Raft driver's callback that raises more than an `Exception` does not stop its timer."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from raft import Config, LeaderChanged
+from tests.support import groups_drivers
+from tests.support.raft_drivers import NAMES, alone, run, virtual
+
+
+@pytest.mark.parametrize("kind", ["server", "host"])
+@virtual
+async def test_a_cancelled_error_from_send_counts_as_a_loss(cluster, kind):
+    send = Mock(side_effect=asyncio.CancelledError)
+    if kind == "server":
+        driver = alone(send=send, initial=NAMES)
+    else:
+        driver = groups_drivers.alone(send=send)
+    async with driver:
+        if kind == "host":
+            creation = asyncio.create_task(driver.create("g", NAMES))
+        await asyncio.sleep(5)
+        if kind == "host":
+            creation.cancel()
+
+        assert send.call_count > 2
+
+
+@virtual
+async def test_a_cancelled_error_from_on_event_stops_the_server(cluster, caplog):
+    server = alone(on_event=Mock(side_effect=asyncio.CancelledError))
+
+    done, _ = await asyncio.wait([asyncio.create_task(run(server))], timeout=10)
+
+    assert done
+    assert "stopped by an exception" in caplog.text
+
+
+def test_a_server_continues_if_the_loop_runs_again_after_an_exit():
+    def on_event(event):
+        if isinstance(event, LeaderChanged) and exits:
+            raise exits.pop()
+
+    exits, config = [SystemExit()], Config(election_timeout=0.002, heartbeat_interval=0.0005)
+    server = alone(on_event=on_event, config=config)
+    with asyncio.Runner() as runner:
+        task = runner.get_loop().create_task(run(server, server.ready))
+        with pytest.raises(SystemExit):
+            runner.get_loop().run_until_complete(task)
+
+        runner.run(asyncio.wait_for(task, 10))
