@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
@@ -61,7 +61,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._loop = asyncio.get_running_loop()
         self._resolver = Resolver()
         self._tried: Tried = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
         self._armed_for: float | None = None
         self._packets: asyncio.DatagramTransport | None = None
         self._is_over = False
@@ -94,7 +94,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         try:
             loop = asyncio.get_running_loop()
             driver = cls(make(address, loop.time()), address, on_event)
-            driver._packets, _ = await loop.create_datagram_endpoint(lambda: driver, sock=udp)
+            await loop.create_datagram_endpoint(lambda: driver, sock=udp)
             # Create and start the server in two steps. If a single call were cancelled, the driver
             # could not close the server.
             accept = driver._accept
@@ -123,9 +123,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._check_thread()
         if self._is_over:
             raise RuntimeError("the driver is closed")
-        result = method(*args, self._loop.time(), **options)
-        self.pump()
-        return result
+        try:
+            return method(*args, self._loop.time(), **options)
+        finally:  # One of the state machine's callbacks may raise.
+            self.pump()
 
     async def close(self) -> None:
         """Send the pending packets, and close all sockets.
@@ -144,14 +145,15 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._packets.abort()
         for task in self._tasks.values():
             task.cancel()
-        await close_listener(self._server)
-        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
-        for writer in self._writers.values():  # a task that never started ran no `finally`
-            writer.transport.abort()
-        await self._server.wait_closed()
-        await self._freed.wait()
-        for _ in range(ACCEPTING):
-            await asyncio.sleep(0)
+        for writer in self._writers.values():  # A task that has not started runs no `finally`.
+            _abort(writer)
+        with timeouts.shield_from_anyio():
+            await close_listener(self._server)
+            await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+            await self._server.wait_closed()
+            await self._freed.wait()
+            for _ in range(ACCEPTING):
+                await asyncio.sleep(0)
 
     def _check_thread(self) -> None:
         """Compare loops, not threads: a loop may move to another thread after `start`."""
@@ -166,6 +168,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             )
 
     def _stop_listening(self) -> None:
+        self._is_over = True
         if self._packets is not None:
             self._packets.abort()
         if self._server is not None:
@@ -173,13 +176,24 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
     # --- datagrams: a send error is treated as packet loss, which the protocol tolerates ---------
 
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Take over the UDP socket (asyncio calls this)."""
+        self._packets = cast("asyncio.DatagramTransport", transport)
+        if self._is_over:  # uvloop does not close the socket of a cancelled start.
+            self._packets.abort()
+
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
         """Pass a packet to the state machine (asyncio calls this)."""
-        self._input(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
+        try:
+            self._input(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
+        except asyncio.CancelledError as error:  # from a callback; uvloop would stop running
+            self._report("a callback failed for a packet", error)
 
     def _send(self, to: Address, data: bytes) -> None:
         if self._packets is not None and not self._congested:
-            self._packets.sendto(data, seen_from(self.address, to))
+            # asyncio passes these to `error_received`. uvloop raises for the other IP version.
+            with suppress(OSError, ValueError):
+                self._packets.sendto(data, seen_from(self.address, to))
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Record that the UDP socket has finished closing (asyncio calls this)."""
@@ -205,7 +219,14 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._check_thread()
         if self._is_notifying:
             return
-        while not self._is_over and (output := self.machine.poll()) is not None:
+        try:
+            while not self._is_over and (output := self.machine.poll()) is not None:
+                self._perform(output)
+        finally:
+            self._arm()
+
+    def _perform(self, output: object) -> None:
+        try:
             match output:
                 case SendDatagram(to, data):
                     self._send(to, data)
@@ -217,17 +238,20 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
                     self._finish(stream)
                 case event:
                     self._notify(event)
-        self._arm()
+        except Exception as error:  # noqa: BLE001 - reported; the other outputs must not wait
+            self._report(f"the transport failed for {type(output).__name__}", error)
 
     def _notify(self, event: object) -> None:
         self._is_notifying = True
         try:
             check_not_coroutine(self._on_event(event), "on_event")
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - reported
-            message = f"on_event failed for {type(event).__name__}"
-            self._loop.call_exception_handler({"message": message, "exception": error})
+            self._report(f"on_event failed for {type(event).__name__}", error)
         finally:
             self._is_notifying = False
+
+    def _report(self, message: str, error: BaseException) -> None:
+        self._loop.call_exception_handler({"message": message, "exception": error})
 
     def _input(self, method: Callable[..., None], *args: Any) -> None:
         """Pass an input from the network, which may still arrive after `close`."""
@@ -287,6 +311,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             stream = self.machine.stream_accepted(peer[:2], self._loop.time())
         except BaseException:  # from `hears`
             writer.transport.abort()
+            self.pump()
             raise
         if stream < 0:  # the state machine has stopped
             writer.close()
@@ -310,7 +335,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         try:
             self._input(self.machine.stream_opened, stream)
         except BaseException:  # from `user_state`
-            self._writers.pop(stream).transport.abort()
+            _abort(self._writers.pop(stream))
             raise
         await self._serve(stream, reader, writer)
 
@@ -334,7 +359,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
                 await writer.wait_closed()
         finally:
             del self._writers[stream]
-            writer.transport.abort()
+            _abort(writer)
 
     def received(self, stream: int, data: bytes) -> None:
         """Pass a connection's next bytes to the state machine; a subclass may intercept them."""
@@ -358,7 +383,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         if writer is None or writer.is_closing():
             return  # the connection was lost, and `stream_closed` will follow
         writer.write(data)
-        if eof:
+        if eof and not writer.is_closing():  # uvloop raises if the write has closed the socket
             with suppress(OSError):  # the peer has reset the connection
                 writer.write_eof()
 
@@ -366,6 +391,12 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """Flush and close a stream, or cancel the connection attempt if it is not open yet."""
         if (writer := self._writers.get(stream)) is not None:
             writer.close()
-            self._loop.call_later(LINGER, writer.transport.abort)
+            self._loop.call_later(LINGER, _abort, writer)
         elif (task := self._tasks.get(stream)) is not None:
             task.cancel()
+
+
+def _abort(writer: asyncio.StreamWriter) -> None:
+    """Before Python 3.14, `abort` raises once a closing transport has sent its buffered data."""
+    if not writer.is_closing() or writer.transport.get_write_buffer_size():
+        writer.transport.abort()

@@ -1,15 +1,19 @@
-"""A listener closes a connection that it accepts just before it stops."""
+"""A listener closes its sockets and connections, whenever it stops."""
 
 import asyncio
 import socket
 from contextlib import suppress
+from itertools import count
+from socket import SO_SNDBUF, SOL_SOCKET
 from unittest.mock import Mock
 
 import pytest
 
+from memberlist import CloseStream, SendStream
 from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.rpc import RpcServer
 from tests.support.hosts import Toy
+from tests.support.loops import on_both_loops
 
 
 async def driver():
@@ -57,25 +61,65 @@ def test_a_connection_is_closed_at_any_step_of_its_acceptance(listen, iterations
     asyncio.run(main(), debug=True)  # Only debug mode reports a failed acceptance.
 
 
-def test_a_listener_closes_on_uvloop():
+@on_both_loops
+def test_a_listener_closes(run):
     async def main():
         listener, address, _ = await driver()
         await listener.close()
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(address)
 
-    pytest.importorskip("uvloop").run(main())
+    run(main())
 
 
-def test_a_start_that_is_cancelled_at_its_last_step_closes_the_listener(monkeypatch):
-    servers, start_serving = [], asyncio.Server.start_serving
+@on_both_loops
+def test_a_start_that_is_cancelled_at_any_step_frees_its_port(run):
+    def make(address, now):
+        addresses.append(address)
+        return Toy(address, now)
 
-    async def cancel(server):
-        servers.append(server)
-        asyncio.current_task().cancel()
-        await start_serving(server)
+    async def main():
+        asyncio.get_running_loop().set_exception_handler(lambda _, it: errors.append(it))
+        for iterations in count(1):
+            start = asyncio.create_task(Driver.start(make, id))
+            await iterate(iterations)
+            if not start.cancel():
+                break
+            await iterate(10)
+            assert start.cancelled()
+            await (await Driver.start(Toy, id, *addresses[-1])).close()
+        await start.result().close()
+        return iterations
 
-    monkeypatch.setattr(asyncio.Server, "start_serving", cancel)
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(driver())
-    assert [server.is_serving() for server in servers] == [False]
+    addresses, errors = [], []
+    assert run(main()) > 1
+    assert not errors
+
+
+@on_both_loops
+def test_a_stream_that_closes_with_unsent_data_delivers_it_and_reports_nothing(run):
+    async def main():
+        loop, errors = asyncio.get_running_loop(), []
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        listener, address, accepted = await driver()
+        reader, writer = await asyncio.open_connection(*address)
+        async with asyncio.timeout(60):
+            while not accepted:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            accepted[1].get_extra_info("socket").setsockopt(SOL_SOCKET, SO_SNDBUF, 1 << 16)
+            listener.call(listener.machine.tell, [SendStream(1, data), CloseStream(1)])
+            assert accepted[1].transport.get_write_buffer_size()
+            [task] = listener._tasks.values()
+            assert await reader.read() == data
+            await task
+        writer.close()
+        await listener.close()
+        assert not errors
+
+    data = bytes(4 << 20)
+    run(main())
+
+
+async def iterate(iterations):
+    for _ in range(iterations):
+        await asyncio.sleep(0)

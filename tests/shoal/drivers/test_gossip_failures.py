@@ -8,7 +8,7 @@ import queue
 import socket
 import threading
 from contextlib import closing
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -160,7 +160,8 @@ def test_asyncio_frees_the_port_if_its_start_is_interrupted(step, monkeypatch):
 
     async def main():
         if step == "start_serving":
-            monkeypatch.setattr(asyncio.Server, step, interrupt)
+            server = Mock(start_serving=interrupt)
+            monkeypatch.setattr(asyncio, "start_server", AsyncMock(return_value=server))
         elif step != "make":
             setattr(asyncio.get_running_loop(), step, interrupt)
         with pytest.raises(asyncio.CancelledError):
