@@ -139,7 +139,7 @@ def at_least_one(text: str) -> int:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--seeds`, `--seed`, `--all`, `--quick` and `--rewrite`."""
+    """Add `--seeds`, `--seed`, `--all`, `--quick`, `--uvloop` and `--rewrite`."""
     group = parser.getgroup("shoal")
     group.addoption(
         "--seeds",
@@ -161,6 +161,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--quick",
         action="store_true",
         help="run only the default suite's tests among those selected, with its seeds and examples",
+    )
+    group.addoption(
+        "--uvloop",
+        action="store_true",
+        help="run the selected tests and their processes on uvloop; omit those in virtual time",
     )
     group.addoption(
         "--rewrite",
@@ -203,6 +208,8 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("few")
     if omits_runtime(config) or re.fullmatch(r"glue( and (not )?\w+)*", config.option.markexpr):
         config.pluginmanager.register(Omissions())
+    if config.getoption("--uvloop"):
+        config.pluginmanager.import_plugin("tests.support.on_uvloop.plugin")
 
 
 def is_default(item: pytest.Item) -> bool:
