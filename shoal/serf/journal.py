@@ -22,6 +22,8 @@ LINE_MAX = 16 << 10
 KEPT = 512
 
 Sink = Callable[[str], None]
+#: The level's rank, the Unix time, the source and the text.
+_Entry = tuple[int, float, str, str]
 
 
 class Journal:
@@ -35,7 +37,8 @@ class Journal:
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
-        self._kept: deque[tuple[int, str]] = deque(maxlen=KEPT)
+        # Unformatted, because most lines never have a listener.
+        self._kept: deque[_Entry] = deque(maxlen=KEPT)
         self._sinks: dict[int, tuple[int, Sink]] = {}
         self._listeners = 0
 
@@ -52,9 +55,9 @@ class Journal:
         """
         least = rank(level)
         if replay:
-            for at, line in self._kept:
-                if at >= least:
-                    sink(line)
+            for entry in self._kept:
+                if entry[0] >= least:
+                    sink(_format(*entry))
         self._listeners += 1
         self._sinks[self._listeners] = least, sink
         return self._listeners
@@ -85,19 +88,22 @@ class Journal:
         self._say("ERR", source, text)
 
     def _say(self, level: str, source: str, text: str) -> None:
-        # Peers choose their names. A name must not be able to end the line, forge another line, or
-        # control a terminal.
         if len(text) > LINE_MAX:
             text = text[:LINE_MAX] + "..."
-        if not text.isprintable():
-            text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
-        now = time.strftime("%Y/%m/%d %H:%M:%S", time.localtime(self._clock()))
-        line = f"{now} [{level}] {source}: {text}"
-        at = rank(level)
-        self._kept.append((at, line))
+        at = LEVELS.index(level)
+        self._kept.append(entry := (at, self._clock(), source, text))
         for least, sink in list(self._sinks.values()):
             if at >= least:
-                sink(line)
+                sink(_format(*entry))
+
+
+def _format(at: int, when: float, source: str, text: str) -> str:
+    # Peers choose their names. A name must not be able to end the line, forge another line, or
+    # control a terminal.
+    if not text.isprintable():
+        text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+    now = time.strftime("%Y/%m/%d %H:%M:%S", time.localtime(when))
+    return f"{now} [{LEVELS[at]}] {source}: {text}"
 
 
 def rank(level: str) -> int:

@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import Any
 
-from memberlist import Address, Keyring, parse_address
+from memberlist import Address, Keyring, MemberJoined, MemberLeft, MemberUpdated, parse_address
 from serfevents import (
     KeysAnswered,
     Member,
@@ -27,6 +27,7 @@ from serfevents import (
     QueryFinished,
     QueryReceived,
     Recovered,
+    Remember,
     UserEventReceived,
 )
 from shoal.errors import CannotStart
@@ -46,6 +47,9 @@ from vivaldi import Config as CoordinateConfig
 
 QueryEvent = QueryAcknowledged | QueryAnswered | QueryFinished
 Listener = Callable[[Happening], None]
+
+#: Outputs without a log line or a listener, of which a join emits one for each member.
+_UNREPORTED = frozenset({MemberJoined, MemberLeft, MemberUpdated, Remember})
 
 
 class Service(Running):
@@ -241,13 +245,16 @@ class Service(Running):
 
     # --- events ------------------------------------------------------------------------------
 
-    def _handle(self, event: object) -> None:
+    def _handle(self, event: object) -> None:  # noqa: C901 - a table
         """Handle one output of `SerfAgent`.
 
         Write the output's log message, if there is one. Then deliver the output to the event
         listeners, or to the caller that is waiting for the output. For `StoreKeys`, write the
         keyring file.
         """
+        if type(event) in _UNREPORTED:
+            super()._handle(event)
+            return
         narrate(event, self.journal)
         match event:
             case MembersChanged() | UserEventReceived() | QueryReceived():

@@ -15,8 +15,6 @@ from functools import cache, partial
 
 import pytest
 
-import pytest
-
 from tests.vivaldi import scenarios
 from tests.vivaldi.scenarios import Settled
 from vivaldi import Config

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -337,3 +338,14 @@ def test_only_the_last_lines_are_kept() -> None:
 def test_an_unknown_level_is_rejected_with_serfs_error_text() -> None:
     with pytest.raises(ValueError, match="Unknown log level: BOGUS"):
         Journal().listen("bogus", print)
+
+
+def test_a_log_line_is_formatted_only_for_a_listener(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("time.strftime", strftime := Mock(return_value="then"))
+    journal, lines = Journal(), []
+    journal.listen("ERR", lines.append)
+    journal.info("serf", "joined")
+    assert not strftime.called
+
+    journal.listen("INFO", lines.append, replay=True)
+    assert lines == ["then [INFO] serf: joined"]
