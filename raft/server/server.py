@@ -207,7 +207,7 @@ class Server:
         if core.down:
             self.reachable(message.source)
         if core.quiescent and self.is_reason_to_wake(message):
-            self.wake()
+            self.wake(is_silent=message.source == core.leader)
         if (term == core.term and term > 0) or self.admit(message):
             handler(self, message)
 
@@ -501,10 +501,12 @@ class Server:
             return message.round == 0
         return type(message) is not AppendEntriesResponse or message.rejected
 
-    def wake(self) -> None:
+    def wake(self, *, is_silent: bool = False) -> None:
         """Leave quiescence by resuming heartbeats and timers.
 
-        A follower also sends a heartbeat response to its leader, which wakes the leader.
+        A follower also sends a heartbeat response to its leader, which wakes the leader. Pass
+        `is_silent` if the leader has woken the follower: on a slow link, the response would arrive
+        after the group has quiesced, and wake it again.
         """
         core = self.core
         core.quiescent = False
@@ -514,7 +516,8 @@ class Server:
             return
         core.leader_heard_at = core.now
         assert core.leader is not None, "a follower may be quiescent only at its leader's request"
-        self._following.respond(core.leader, 0)
+        if not is_silent:
+            self._following.respond(core.leader, 0)
 
 
 #: The handler of each message type. The table is defined outside `Server` because of a mypyc

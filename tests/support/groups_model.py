@@ -103,6 +103,7 @@ class Model(ExitStack):
         sync: The seconds that a write takes.
         sync_spread: The share of `sync` by which a write may be faster or slower.
         latency: The seconds that a frame takes.
+        extra_latency: By host, the further seconds that a frame from or to it takes.
         frame_cost: The seconds for which a received frame blocks a host.
         byte_cost: By host, the seconds for which a received byte blocks it.
         leader_changes: The number of times that a replica has lost its leader.
@@ -116,6 +117,7 @@ class Model(ExitStack):
         self.rng, self.now, self.leader_changes = Random(seed), 0.0, 0
         self.sync, self.latency, self.byte_cost = 0.002, 0.0005, Counter()
         self.sync_spread, self.frame_cost, self.on_frame = 0.0, 0.0, lambda data: None
+        self.extra_latency = Counter()
         self.script, self.sync_rng = Core(0.0), Random(f"syncs {seed}")
         self.cores, self.drivers, self.tasks = {}, {}, []
         self.disks = {name: MemoryStorage() for name in hosts}
@@ -146,7 +148,8 @@ class Model(ExitStack):
         def send(to, data):
             if to in self.cores and self.cores.get(name) is core:
                 self.on_frame(data)
-                self.cores[to].call_at(core.time() + self.latency, receive, to, data)
+                latency = self.latency + self.extra_latency[name] + self.extra_latency[to]
+                self.cores[to].call_at(core.time() + latency, receive, to, data)
 
         def on_event(event):
             output = getattr(event, "output", None)

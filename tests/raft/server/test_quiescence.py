@@ -115,6 +115,28 @@ def test_late_answers_do_not_wake_a_group() -> None:
     assert all(server.status().quiescent for server in servers.machines.values())
 
 
+def test_a_follower_that_its_leader_wakes_does_not_wake_the_leader_later() -> None:
+    servers = asleep()
+
+    # Both messages arrive after the leader has quiesced again.
+    servers["b"].receive(Heartbeat("b", "a", 2, 2, 2, 1), servers.now)
+    assert not servers["b"].status().quiescent
+    servers["b"].receive(Heartbeat("b", "a", 2, 2, 2, 0, True), servers.now)
+    servers.deliver()
+
+    assert servers["a"].stats.rejected == {}
+    assert all(server.status().quiescent for server in servers.machines.values())
+
+
+def test_a_follower_that_a_delayed_heartbeat_wakes_keeps_its_leader() -> None:
+    servers = asleep()
+
+    servers["b"].receive(Heartbeat("b", "a", 2, 2, 2, 1), servers.now)
+    servers.advance(5.0)
+
+    assert (servers.leaders(), servers["b"].leader, servers["b"].term) == (["a"], "a", 2)
+
+
 def test_a_group_sleeps_again_after_a_short_disconnect() -> None:
     servers = asleep()
     for name, other in (("a", "b"), ("b", "a")):

@@ -5,6 +5,7 @@ import logging
 
 import pytest
 
+from raft.groups.monitoring.heartbeats import HEARTBEAT_PREFIX
 from raft.statemachine import FailureCode
 from shoal.drivers import RequestError
 from shoal.drivers.groups_driver.runner import Runner
@@ -190,6 +191,39 @@ def test_slow_hosts_become_ready_after_a_restart(restarted, groups):
         hosts.restart(restarted)
 
         assert hosts.until_ready(15) < 15
+
+
+def sends_only_the_hosts_heartbeats(hosts):
+    frames = []
+    hosts.on_frame = frames.append
+    hosts.run(5)
+    return all(frame.startswith(HEARTBEAT_PREFIX) for frame in frames)
+
+
+@pytest.mark.parametrize("round_trip", [0.23, 0.3, 0.45, 0.7])
+@pytest.mark.parametrize("method", ["submit", "query"])
+def test_a_group_with_a_distant_follower_becomes_idle_again(method, round_trip):
+    with model(1) as hosts:
+        hosts.extra_latency["c"] = round_trip / 2
+        hosts.offer([(0, "a", "g0", 0, method), (3, "c", "g0", 0, method)])
+        hosts.run(3)
+
+        assert sends_only_the_hosts_heartbeats(hosts)
+        assert hosts.leader_changes == 0
+
+
+@pytest.mark.parametrize("slow", ["c", "abc"])
+@pytest.mark.parametrize(("method", "byte_cost"), [("submit", 8e-5), ("query", 1.5e-4)])
+def test_slow_hosts_become_idle_after_a_request_to_each_group(method, byte_cost, slow):
+    with model(30) as hosts:
+        hosts.offer(burst := [(0, "a", group, 0, method) for group in hosts.groups])
+        hosts.run(2)
+        hosts.byte_cost.update(dict.fromkeys(slow, byte_cost))
+
+        assert None not in hosts.offer(burst)
+        hosts.run(10)
+        assert sends_only_the_hosts_heartbeats(hosts)
+        assert hosts.leader_changes == 0
 
 
 async def fall_behind(hosts):
