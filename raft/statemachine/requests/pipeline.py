@@ -150,12 +150,15 @@ class Pipeline:
         return self._core.config.election_timeout / (2 if accepted > 2 * in_flight else 1)
 
     def _requeue_lost(self, answered: int, now: float) -> None:
-        wait_max, lost = BACKOFF_MAX * self._core.config.election_timeout, []
+        timeout = self._core.config.election_timeout
+        wait_max, lost = BACKOFF_MAX * timeout, []
+        # Small messages say little about the link's bandwidth. `Outbox._pause` assumes the same.
+        pace = min(self._pace, timeout / WINDOW_FIRST)
         for number, message in self._in_flight.items():
             if number > answered:
                 break
             # A transport may let small messages overtake a large one.
-            expected = max(self._round_trip, message.size * self._pace)
+            expected = max(self._round_trip, message.size * pace)
             if now - message.sent_at >= min(1.5 * expected, wait_max):
                 lost.append(number)
         for number in reversed(lost):

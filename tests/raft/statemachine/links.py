@@ -14,6 +14,9 @@ class Nothing:
     def apply(self, index, command):
         return b""
 
+    def query(self, query):
+        return b""
+
     def snapshot(self):
         return b""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from raft import Config
@@ -107,6 +109,64 @@ def test_a_lost_command_is_sent_again_within_two_heartbeats():
     load.run(0.2)
 
     assert (len(load.forwarded), load.completed[load.follower]) == (2, 2)
+
+
+def test_a_lost_command_does_not_wait_as_if_the_link_were_slow():
+    load = Filtered()  # One small command has taken 10 ms, as it would at 3 kB a second.
+    load.delay = lambda _: None
+    load.submit(bytes(10_000))
+    load.delay = lambda _: 0.0
+
+    load.run(1.2)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (2, 2)
+
+
+class Lossy(Load):
+    """Loses the message with the number `lost`, counted from the start of `request`."""
+
+    numbers = lost = None
+
+    def request(self, name, method, lost=None):
+        """Return the seconds that a request takes, and whether a message was lost."""
+        self.numbers, self.lost = count(), lost
+        began, completed = self.now, self.completed[name]
+        getattr(self.servers[name], method)(b"x", self.now)
+        self.pump(name)
+        while self.completed[name] == completed:
+            assert not self.failed[name]
+            self.run(0.001)
+        return self.now - began, lost is not None and next(self.numbers) > lost
+
+    def send(self, source, to, data):
+        if self.numbers is None or next(self.numbers) != self.lost:
+            super().send(source, to, data)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("at", ["leader", "follower"])
+@pytest.mark.parametrize("method", ["submit", "query"])
+@pytest.mark.parametrize(("before", "bound"), [("nothing", 2), ("election", 2), ("request", 0.7)])
+def test_one_lost_message_delays_a_request_briefly(before, bound, method, at):
+    for lost in count():
+        load = Lossy(1e9, 0.005)
+        name = getattr(load, at)
+        if before != "nothing":
+            load.request(name, method)
+        if before == "election":
+            (other,) = load.servers.keys() - {load.leader, load.follower}
+            for leader, successor in (load.leader, other), (other, load.leader):
+                load.servers[leader].transfer(successor, load.now)
+                load.pump(leader)
+                load.run(0.5)
+            assert load.elections == 2
+
+        seconds, has_lost = load.request(name, method, lost)
+
+        assert seconds < bound, lost
+        if not has_lost:
+            break
+    assert lost >= 2
 
 
 def test_a_lost_response_does_not_repeat_a_finished_command():

@@ -91,7 +91,7 @@ async def run_with_loss(operation, caller, lost):
         hosts.loses = lambda _, data: (
             not data.startswith(HEARTBEAT_PREFIX) and next(numbers) == lost
         )
-        await asyncio.wait_for(call(hosts[caller]), 1 if operation == "read" else 15)
+        await asyncio.wait_for(call(hosts[caller]), {"read": 1, "submit": 2}.get(operation, 15))
         if operation == "restart":
             await hosts.restart(caller)
         await asyncio.sleep(5)
