@@ -7,7 +7,9 @@ the host until its window has room. Beside each rule is a load that needs it: on
 
 1. Work. The window holds seconds of work. A request counts as its group's recent mean, without a
    lone outlier (`burst_after_a_slow_command`). A group's first requests count as those of the
-   other groups did (`flood_of_unused_groups`), and a host's first requests as nothing (H4).
+   other groups did (`flood_of_unused_groups`), and a host's first requests as nothing (H4). The
+   rest of a burst waits until its group's first commands are measured (O11), but so briefly that a
+   long link needs no further round trip (`first_burst_of_cheap_requests`).
 2. Window. While requests wait, the window grows by the time for which the applications are idle
    (H10). A long backlog or step shrinks it instead (O4). An idle host returns to the first
    size (`flood_after_slow_syncs`).
@@ -39,6 +41,8 @@ from raft.raft import Raft
 _DECAY: Final = 0.98
 #: A request counts for more than these seconds only if another recent one has taken as long.
 _OUTLIER: Final = 0.025
+#: Up to so many pending requests, a command does not wait for its group to be measured.
+_BURST: Final = 128
 #: So many callers must leave within a request timeout to show that the host is overloaded.
 _DEPARTURES: Final = 3
 
@@ -47,6 +51,8 @@ _WINDOW_MIN: Final = 0.05
 _WINDOW_MAX: Final = 1.0
 #: The longest backlog or step that lets the window grow, and the window's first size.
 _TARGET: Final = 0.25
+#: The longest wait for the measurement of a group's first commands.
+_WAIT_MEASURED: Final = 0.05
 #: The longest wait under overload. A caller that leaves sooner is no sign of overload.
 _WAIT_SHORT: Final = 0.5
 #: How long a host remains overloaded after the last sign of it.
@@ -140,7 +146,8 @@ class HostAdmission:
         self.count += 1
         self._counts[share] = self._counts.get(share, 0) + 1
         if not self._waiting:
-            if self._admit(request, share, cost, self._window, now):
+            is_blind = self.count > _BURST and cost is share.commands and not cost.count
+            if not is_blind and self._admit(request, share, cost, self._window, now):
                 return True
             self._resized_at = now
         self._waiting[request] = share, now
@@ -280,6 +287,8 @@ class HostAdmission:
         while order:
             served, number, share = heappop(order)
             request, cost = next(iter(self._queues[share].items()))
+            if not cost.count and self._awaits_measurement(request, share, cost, now):
+                continue
             limit = window if share is busiest else beside_busiest
             if self._admit(request, share, cost, limit, now):
                 admitted.append(request)
@@ -288,3 +297,8 @@ class HostAdmission:
                 if share in self._queues:
                     heappush(order, (share.served, number, share))
         return admitted
+
+    def _awaits_measurement(self, request: Hashable, share: Share, cost: Cost, now: float) -> bool:
+        is_behind_another = self._counts[share] > len(self._queues[share])
+        is_recent = now - self._waiting[request][1] < _WAIT_MEASURED * self._unit
+        return cost is share.commands and is_behind_another and is_recent

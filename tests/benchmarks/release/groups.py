@@ -291,3 +291,10 @@ def _(hosts):
 def _(hosts):
     hosts.sync = 0.3
     return flood(hosts, 2, 30, 30 * MS)
+
+
+@load("O11 first use, 500 of 20 ms at each host", OVERLOADS)
+def _(hosts):
+    began, (a, b, c) = hosts.now, [hosts.burst(500, 20 * MS, host) for host in HOSTS]
+    failed = hosts.figures(a, b, c)["failed %"]  # Refusals are the right outcome for the excess.
+    return {"failed %": failed} | goodput(a + b + c, 20 * MS, hosts.now - began)

@@ -62,6 +62,29 @@ def test_work_of_a_new_group_is_that_of_earlier_new_groups():
     assert [len(host.offer(new(), 99)) for host in (Host(), cheap, dear)] == [99, 84, 13]
 
 
+@pytest.mark.parametrize(
+    ("cost", "now", "count"), [(None, 0.04, 0), (None, 0.05, 72), (0.02, 0, 13)]
+)
+def test_work_of_a_burst_is_measured_first_unless_that_takes_long(cost, now, count):
+    host, share = Host(), Share(SimpleNamespace(leader="a"))
+    assert len(host.offer(share, 200)) == 128
+    if cost:
+        host.record(share.commands, 1, cost)
+
+    assert len(host.poll(now)[0]) == count
+
+
+def test_work_is_measured_in_each_group_and_delays_no_read():
+    host = Host()
+    full, new, read = (Share(SimpleNamespace(leader="a")) for _ in range(3))
+    host.offer(full, 129)
+    host.offer(new, 2)
+    for request in "xy":
+        host.add(request, read, read.reads, 0.0)
+
+    assert host.poll(0.0) == ([129, "x", "y"], [])
+
+
 def test_work_in_flight_is_kept_by_a_poll():
     host, share = Host(), group(2.0)
     host.offer(share, 1)

@@ -65,6 +65,18 @@ def test_a_first_burst_of_cheap_requests_does_not_wait(method):
         assert first < third + (0.25 if method == "submit" else 0.01)  # It opens a session.
 
 
+@pytest.mark.parametrize(("groups", "sync"), [(1, 0.002), (12, 0.01)])
+def test_the_excess_of_a_first_burst_is_refused_and_does_not_time_out(groups, sync):
+    with model(groups) as hosts:
+        hosts.offer([(0, name, "g0", 0, "query") for name in HOSTS])
+        hosts.sync = sync
+        burst = [(0, name, f"g{number % groups}", 0.02) for name in HOSTS for number in range(500)]
+
+        failures = hosts.offer(burst).count(None)
+
+        assert 900 < failures == sum(hosts[name].status().refusals for name in HOSTS)
+
+
 def test_a_burst_after_a_slow_command_does_not_wait():
     with model(1) as hosts:
         hosts.latency = 0.05
