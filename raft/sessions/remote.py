@@ -10,7 +10,8 @@ up, it also keeps the round trip short, and commands that have waited long yield
 Three rules keep one slow or silent server from stalling the client:
 
 1. A timeout abandons the calls that a later one has overtaken, to free their connections. That
-   costs handshakes, so it does not while results arrive that suggest a busy host.
+   costs handshakes, so it does not while results arrive that suggest a busy host. A silent server's
+   calls may then fill the pool, so for a while, a timeout also abandons those of the previous one.
 2. The client moves to a server that wins one of its `races`. A driver that blocks in each call
    would wait for a silent rival. The copy therefore follows only if the driver has taken the
    original, and then calls `handle_timeout` before it reports any reply.
@@ -211,7 +212,8 @@ class RemoteClient(NoShallowCopy):
         self._served = 0  # the newest attempt with a result
         self._busy_at = -inf  # when a result last suggested a busy host
         self._overdue = 0  # the last attempt before the latest timeout
-        self._lost, self._lost_at = 0, -inf  # Unfinished attempts before this one are abandoned.
+        self._lost = 0  # Unfinished attempts before this one are abandoned.
+        self._wary_until = -inf  # a request timeout after an overtaken attempt was abandoned
         self._races = Races(retry_timeout)
         # The attempt to race next, and the end of its head start.
         self._original: Attempt | None = None
@@ -381,6 +383,8 @@ class RemoteClient(NoShallowCopy):
         if command is not None:
             command.unresolved.add(number)
             timeout = command.deadline - self._now
+        if is_copy:  # A driver that blocks in each call waits this long for a silent rival.
+            timeout = min(timeout, self._reply_timeout / 2)
         attempt = Attempt(server, data, timeout, number, command, is_retry, self._now, is_copy)
         self._outputs.append(attempt)
         return attempt
@@ -504,14 +508,15 @@ class RemoteClient(NoShallowCopy):
         number, round_trip = attempt._number, self._now - attempt._sent_at  # noqa: SLF001
         # Quick results may come from a blocked pool's last connection. But soon after calls were
         # abandoned, the silent ones are more likely in their handshakes.
-        is_slow = round_trip >= self._retry_timeout / 2
-        if is_slow or self._now < self._lost_at + self._request_timeout:
+        is_wary = self._now < self._wary_until
+        if is_wary or round_trip >= self._retry_timeout / 2:
             self._busy_at = self._now
         self._races.on_result(number, self._now)
         if not attempt._is_copy:  # noqa: SLF001
             self._measure(round_trip)
             self._redirects.on_result(number, attempt.data, round_trip)
-            self._adapt_timer(round_trip, is_late=number not in self._in_flight)
+            # Behind a silent server's calls, a late result has only waited for a connection.
+            self._adapt_timer(round_trip, is_late=number not in self._in_flight and not is_wary)
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
                 if self._in_flight and number <= self._overdue:  # Retries queue behind it.
@@ -583,9 +588,12 @@ class RemoteClient(NoShallowCopy):
 
     def _on_timeout(self) -> None:
         oldest = next(iter(self._in_flight))
-        self._overdue = self._number
         if self._now - self._busy_at >= self._reply_timeout / 4:
-            self._lost, self._lost_at = self._served, self._now
+            if self._served > oldest:
+                self._wary_until = self._now + self._request_timeout
+            overdue = self._overdue + 1 if self._now < self._wary_until else 0
+            self._lost = max(self._lost, self._served, overdue)
+        self._overdue = self._number
         # The silence of the server that lost a race is no reason to leave the winner.
         self._try_another("no reply", self._server if oldest <= self._moved_after else None)
 

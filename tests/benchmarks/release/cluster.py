@@ -7,7 +7,7 @@ import asyncio
 import logging
 from functools import partial
 
-from tests.benchmarks import bench_overload
+from tests.benchmarks import bench_overload, bench_slow_server
 from tests.benchmarks.overload_model import (
     LOOP,
     Callers,
@@ -174,3 +174,10 @@ async def _():
 @load("O8 RaftClient, twice", OVERLOADS)
 async def _():
     return await goodput(Callers(raft_clients(await Cluster())), 2)
+
+
+@load("O12 a follower freezes behind a balancer, 48 callers on 10 costly connections", OVERLOADS)
+async def _():
+    options = {"callers": 48, "connections": 10, "pause": 0, "handshake": 0.05}
+    share, *_ = await bench_slow_server.run("is frozen", "follower", "balancer", **options)
+    return {"goodput %": 100 * share}

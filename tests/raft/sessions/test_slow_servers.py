@@ -95,6 +95,27 @@ def test_a_retry_overtakes_the_overdue_calls_but_only_a_timeout_abandons_them():
     assert abandoned(client, attempts + retries) == [1, 1, 1, 0, 0]
 
 
+def test_after_an_overtaken_call_the_calls_that_fill_the_pool_are_abandoned():
+    client, (_, second, third) = started(b"1", b"2", b"3", servers=["balancer"])
+    answer(client, second, b"", 0.1)
+    _, (retry,) = wait(client)
+    assert abandoned(client, [third, retry]) == [0, 0]
+
+    wait(client)
+
+    assert abandoned(client, [third, retry]) == [1, 0]
+
+
+def test_a_result_that_has_waited_behind_abandoned_calls_does_not_lengthen_the_timer():
+    client, (_, second, third) = started(b"1", b"2", b"3", servers=["balancer"])
+    answer(client, second, b"", 0.1)
+    wait(client)
+
+    answer(client, third, b"", 1.5)
+
+    assert client.next_timeout() == 2.5
+
+
 def test_a_call_that_outlasts_an_election_does_not_save_those_at_the_frozen_leader():
     client, (oldest, frozen, newest) = started(b"1", b"2", b"3", servers=["balancer"])
     wait(client)
@@ -308,6 +329,14 @@ def test_a_blocking_driver_leaves_a_server_that_redirects_it(steps):
     (driver := BlockingDriver(slow=True)).run(steps, 1)
 
     assert driver.slow not in driver.called[-15:]
+
+
+def test_a_silent_rival_blocks_a_driver_only_while_it_could_win():
+    client, (first,) = started(b"1")
+
+    retry, copy = answer(client, first, SLOW)
+
+    assert (retry.timeout, copy.timeout) == (10.0, 0.5)
 
 
 # --- redirects
