@@ -6,6 +6,7 @@ from serfevents import PayloadRejected, Recovered, UserEventReceived
 from serfevents.user_events import FULL, NEW, EventBuffer
 from serfevents.wire.messages import PushPull
 from serfevents.wire.states import decode_state as decode
+from serfevents.wire.states import encode_shortened, encode_state
 from tests.serfevents.vocabulary import (
     drain,
     event,
@@ -103,6 +104,14 @@ def test_an_own_state_beyond_the_limit_is_shortened_and_reported():
         ("own-state-too-large", "the members that have left"),
         ("own-state-too-large", "the events and the other members"),
     ]
+
+
+def test_a_shortened_state_says_that_its_sender_has_left():
+    whole = PushPull(status_ltimes={"a": 1, "b": 2, "c": 3}, left=("a", "b"))
+
+    data, _ = encode_shortened(whole, "a", 0)
+
+    assert data == encode_state(PushPull(status_ltimes={"a": 1}, left=("a",)))
 
 
 def test_the_limit_of_an_own_state_is_checked():

@@ -417,10 +417,12 @@ def test_a_member_that_responded_and_left_does_not_stand_in_for_one_that_joined(
 def test_a_second_old_key_is_not_removed_after_a_member_has_joined() -> None:
     a, asked = reaching(Stage.REMOVE, keys=(NEW, OLD, OLDER))
     joins(a, "d")
+    respond(a, asked, "d")  # It may use the second old key.
+    a.member_left("c", 0.0)
 
-    respond(a, asked, "bc")
+    respond(a, asked, "b")
 
-    (stopped,) = only(drain(a), RotationStopped, Told)
+    (stopped,) = only(wait(a, 0.0), RotationStopped, Told)
     assert "a member joined" in stopped.reason
 
 
@@ -451,7 +453,7 @@ def test_only_a_silent_member_is_asked_again_and_its_response_completes_the_stag
     assert len(only(drain(a), RotationAdvanced)) == 1
 
 
-def test_a_slow_response_counts_and_a_member_counts_once() -> None:
+def test_a_response_counts_although_its_member_was_asked_again() -> None:
     a, asked = reaching(Stage.VERIFY_USED)
     sent = wait(a, asked.timeout + 2.5)
     first, second, third = (each.message for each in sent if each.to == "b")
@@ -478,15 +480,13 @@ def test_a_member_that_stays_silent_stops_the_rotation_and_keeps_its_old_key() -
     a.check_invariants()
 
 
-@pytest.mark.parametrize("end", ["failed", "reaped", "error", "shutdown"])
+@pytest.mark.parametrize("end", ["failed", "reaped", "shutdown"])
 def test_the_retries_end_when_the_stage_cannot_succeed(end: str) -> None:
     a, asked = reaching(Stage.USE, reap_interval=0.1, tombstone_timeout=0)
     now = asked.timeout
     again = wait(a, now)[0].message
 
-    if end == "error":
-        hears(a, answer(again, "b", encode_key_response(KeyResponse(result=False))), now=now)
-    elif end == "shutdown":
+    if end == "shutdown":
         a.shutdown(now)
     elif end == "reaped":
         a.member_left("b", now)
@@ -498,8 +498,35 @@ def test_the_retries_end_when_the_stage_cannot_succeed(end: str) -> None:
     assert stopped.rotation.stage is Stage.USE
 
 
-def test_a_member_that_stops_asks_nobody_again() -> None:
-    a, _ = reaching(Stage.USE)
+def test_two_responses_of_one_member_do_not_cover_for_another() -> None:
+    a, asked = reaching(Stage.VERIFY_USED)
+    first, second = (sent.message for sent in wait(a, asked.timeout + 1.5) if sent.to == "b")
+
+    respond(a, first, "b")
+    respond(a, second, "b")
+    hears(a, answer(first, "c", encode_key_response(evolve(USED, primary_key=encode_key(OLD)))))
+
+    (stopped,) = drain(a)
+    assert stopped.reason == "only 2/3 members report the new key as primary"
+
+
+def test_an_error_ends_the_retries_and_a_late_response_does_not_affect_the_next_rotation() -> None:
+    a, asked = reaching(Stage.USE)
+    again = wait(a, asked.timeout)[0].message
+
+    hears(a, answer(again, "b", encode_key_response(KeyResponse(result=False))))
+    (stopped,) = drain(a)
+    assert stopped.reason == "1/3 nodes reported failure"
+
+    a.rotate_keys(stopped.rotation, 0.0)
+    respond(a, again, "c")
+    assert a.rotation == Rotation(NEW)
+
+
+@pytest.mark.parametrize("success", [True, False])
+def test_a_member_that_stops_asks_nobody_again(success: bool) -> None:
+    a, asked = reaching(Stage.USE)
+    hears(a, answer(asked, "b", encode_key_response(KeyResponse(result=success))))
 
     a.shutdown(0.0)
 

@@ -115,6 +115,7 @@ def test_nil_is_nothing_at_any_level() -> None:
         (b"\x02\x81\xa5LTime\xd0\xff", "bad-field"),
         (b"\x02\x81\xabLeftMembers\x91\x01", "bad-field"),
         (b"\x02\x81\xacStatusLTimes\x81\xa1a\xc3", "bad-field"),
+        (b"\x02\x81\xabLeftMembers\x92\xa1a", "malformed"),
         (b"\x02\x81\xabLeftMembers\x81\xa1a\xa1b", "malformed"),
         (b"\x02\x81\xacStatusLTimes\x92\xa1a\x03", "malformed"),
         (b"\x02\x81\xa6Events\x91\x91\x01", "malformed"),
@@ -203,6 +204,9 @@ HOSTILE = {
     ),
     "nested names": lambda size: b"\x81\xabLeftMembers\x91" + array(size, b"\x90"),
     "nested times": lambda size: b"\x81\xacStatusLTimes\x81\xa0" + array(size, b"\x80"),
+    "nested maps": lambda size: (
+        b"\x81\xabLeftMembers" + array(min(size // 5, 100_000), b"\x81\xa1a\x80")
+    ),
     "an unknown field": lambda size: b"\x81\xa0" + array(size, b"\x80"),
 }
 
