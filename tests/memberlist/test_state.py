@@ -420,6 +420,9 @@ def test_responses_use_a_bounded_number_of_streams():
         deliver_on_stream(pool, "n1", messages.encode_summary("n2", [0]))
 
     assert pool.cluster.machine("n1").dump()["streams_open"] == 16
+    pool.run(1.0)
+    deliver_on_stream(pool, "n1", messages.encode_summary("n2", [0]))
+    assert pool.cluster.machine("n1").dump()["streams_open"] == 1
 
 
 # --- other peers

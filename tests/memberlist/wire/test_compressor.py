@@ -74,6 +74,26 @@ def test_only_the_block_of_a_change_is_compressed_again(place, removed, added, w
     assert sum(work) < len(parts[0]) / 4
 
 
+def test_blocks_that_have_changed_places_are_sent_in_their_new_order():
+    kept, text = Compressor(), b"".join(records(Random(1), 1500))
+    kept.compress([text])
+    first, second, *rest = (block.text for block in lzw.compress_blocks(text))
+    parts = [b"".join((second, first, *rest))]
+
+    check(kept.compress(parts), parts)
+
+
+def test_blocks_are_found_after_a_long_run_of_changes(work, monkeypatch):
+    monkeypatch.setattr(compressor, "_SHIFT_MAX", 100)
+    kept, text = Compressor(), b"".join(records(Random(1), 2000))
+    kept.compress([text])
+    work.clear()
+
+    kept.compress([text[:30_000].upper() + text[30_000:]])
+
+    assert sum(work) < len(text) / 2
+
+
 def test_appended_records_are_merged_into_full_blocks(work):
     rng, kept = Random(1), Compressor()
     text = b"".join(records(rng, 2000))
