@@ -26,6 +26,10 @@ class Following:
     Attributes:
         early: A buffer for messages from the leader that arrived out of order. Each message waits
             there until the log contains the preceding entries.
+        owes_response: Whether a message from the leader has woken this server, which has not told
+            the leader. On a slow link, a prompt response would arrive after the group has quiesced,
+            and wake it again. But the message may have been delayed, and the leader be quiescent.
+            The server therefore responds if the leader falls silent.
     """
 
     def __init__(
@@ -36,6 +40,7 @@ class Following:
         self._applying = applying
         self._elections = elections
         self.early = EarlyMessages(core)
+        self.owes_response = False
         # The last term in which a message of the leader matched the local log.
         self._agreed_term = 0
 
@@ -189,8 +194,18 @@ class Following:
             self.respond(message.source, message.round)
         silent = message.quiesce and core.config.quiescence and not core.quiescent
         if silent and message.commit == last:
-            core.quiescent = True
+            core.quiescent, self.owes_response = True, False
             core.emit(QuiescenceChanged(quiescent=True))
+
+    def response_due(self) -> float:
+        """Return when to call `wake_leader` if this server `owes_response`."""
+        return self._core.leader_heard_at + self._core.config.election_timeout / 2
+
+    def wake_leader(self) -> None:
+        """Send the unsolicited heartbeat response that wakes a quiescent leader."""
+        leader, self.owes_response = self._core.leader, False
+        assert leader is not None, "a follower may be quiescent only at its leader's request"
+        self.respond(leader, 0)
 
     def respond(self, leader: str, heartbeat_round: int) -> None:
         """Send the leader a `HeartbeatResponse` for `heartbeat_round`.

@@ -112,6 +112,8 @@ class Server:
         leader = self.leader
         due = self.elections.next_timeout() if leader is None else leader.next_timeout()
         reads, transfer, forwarding = self.reads, self.transfer, self.forwarding
+        if self._following.owes_response:  # This is due before any election.
+            due = self._following.response_due()
         if reads.pending or transfer.to is not None or forwarding.batches:  # Usually false.
             for part in (reads, transfer, forwarding):
                 time = part.next_timeout()
@@ -127,6 +129,8 @@ class Server:
         if self.leader is not None:
             self.leader.handle_timeout()
         else:
+            if self._following.owes_response and self._following.response_due() <= self.core.now:
+                self._following.wake_leader()
             self.elections.handle_timeout()
         if self.reads.pending:
             self.reads.handle_timeout()
@@ -207,7 +211,7 @@ class Server:
         if core.down:
             self.reachable(message.source)
         if core.quiescent and self.is_reason_to_wake(message):
-            self.wake(is_silent=message.source == core.leader)
+            self.wake(by_leader=message.source == core.leader)
         if (term == core.term and term > 0) or self.admit(message):
             handler(self, message)
 
@@ -414,6 +418,7 @@ class Server:
 
     def _on_leader_changed(self, leader: str | None) -> None:
         """Report a change of leader to the components that track leadership transfers and reads."""
+        self._following.owes_response = False
         self.transfer.leader_changed(leader)
         self.reads.on_leader_changed()
 
@@ -501,12 +506,10 @@ class Server:
             return message.round == 0
         return type(message) is not AppendEntriesResponse or message.rejected
 
-    def wake(self, *, is_silent: bool = False) -> None:
+    def wake(self, *, by_leader: bool = False) -> None:
         """Leave quiescence by resuming heartbeats and timers.
 
-        A follower also sends a heartbeat response to its leader, which wakes the leader. Pass
-        `is_silent` if the leader has woken the follower: on a slow link, the response would arrive
-        after the group has quiesced, and wake it again.
+        A follower also wakes its leader, unless a message from the leader has woken it.
         """
         core = self.core
         core.quiescent = False
@@ -515,9 +518,10 @@ class Server:
             self.leader.wake()
             return
         core.leader_heard_at = core.now
-        assert core.leader is not None, "a follower may be quiescent only at its leader's request"
-        if not is_silent:
-            self._following.respond(core.leader, 0)
+        if by_leader:
+            self._following.owes_response = True
+        else:
+            self._following.wake_leader()
 
 
 #: The handler of each message type. The table is defined outside `Server` because of a mypyc

@@ -128,13 +128,36 @@ def test_a_follower_that_its_leader_wakes_does_not_wake_the_leader_later() -> No
     assert all(server.status().quiescent for server in servers.machines.values())
 
 
-def test_a_follower_that_a_delayed_heartbeat_wakes_keeps_its_leader() -> None:
+def test_a_follower_that_a_delayed_heartbeat_wakes_then_wakes_its_leader() -> None:
     servers = asleep()
 
     servers["b"].receive(Heartbeat("b", "a", 2, 2, 2, 1), servers.now)
-    servers.advance(5.0)
+    servers.advance(0.45)
+    assert servers["a"].is_quiescent
+    servers.advance(0.1)
 
-    assert (servers.leaders(), servers["b"].leader, servers["b"].term) == (["a"], "a", 2)
+    assert not servers["a"].is_quiescent
+
+
+def test_a_follower_that_a_dead_leader_has_woken_responds_once_and_campaigns() -> None:
+    servers = asleep()
+    servers.isolate("a")
+
+    for name in "bc":
+        servers[name].receive(Heartbeat(name, "a", 2, 2, 2, 1), servers.now)
+    servers.advance(2.1)
+
+    assert set(servers.leaders()) - {"a"} != set()
+
+
+def test_a_follower_owes_no_response_to_a_former_leader() -> None:
+    servers = asleep()
+    servers["b"].receive(Heartbeat("b", "a", 2, 2, 2, 1), servers.now)
+
+    servers["b"].receive(AppendEntriesResponse("b", "c", 3, True, 2), servers.now)
+
+    assert servers["b"].leader is None
+    assert (servers["b"].next_timeout() or 0) >= servers.now + 1
 
 
 def test_a_group_sleeps_again_after_a_short_disconnect() -> None:
