@@ -1,7 +1,8 @@
 """The code of the sharding guide."""
 
 import asyncio
-from types import SimpleNamespace
+import sys
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
@@ -15,7 +16,10 @@ GUIDE = "how-to/sharding.md"
 
 
 @pytest.fixture
-def guide():
+def guide(monkeypatch):
+    monkeypatch.setitem(sys.modules, "total", total := ModuleType("total"))
+    (code,) = (each for each in blocks("../README.md", "python") if "class Total" in each)
+    exec(code, vars(total))
     names = {"__name__": "guide"}
     exec("\n".join(blocks(GUIDE, "python")), names)
     return SimpleNamespace(**names)
@@ -67,11 +71,11 @@ async def test_groups_stay_idle_beside_a_driver_of_ones_own(cluster, guide):
 
     now = asyncio.get_running_loop().time
     groups = guide.open_groups("c", MemoryStorage(), now())
-    async with Hosts(names="ab", groups=()) as hosts:
+    async with Hosts(guide.Total, names="ab", groups=()) as hosts:
         hosts.drivers["c"] = SimpleNamespace(receive=lambda data: groups.receive(data, now()))
         driving = asyncio.create_task(drive())
         groups.create("shard", ABC, now())
-        await asyncio.sleep(6)
+        await asyncio.sleep(13)  # The first periodic comparison of digests is over.
         hosts.frames.clear()
         await asyncio.sleep(5)
         assert (hosts["a"].leader("shard"), hosts.problems("a")) == ("c", "")
