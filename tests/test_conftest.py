@@ -137,7 +137,7 @@ def test_the_default_suite_omits_the_runtime_but_not_its_glue(suite):
     suite.makeini("[pytest]\ntestpaths = tests")
     (suite.mkdir("tests") / "conftest.py").write_text((suite.path / "conftest.py").read_text())
     (suite.path / "conftest.py").unlink()
-    names = ("drivers/test_a", "testing/determinism/test_b", "test_smoke", "testing/test_c")
+    names = ("drivers/test_a", "testing/determinism/test_b", "test_other", "testing/test_c")
     suite.makepyfile(**{f"tests/shoal/{name}": "def test_it(): pass" for name in names})
 
     short = suite.runpytest_subprocess()

@@ -71,12 +71,8 @@ def planetlab(part: int, name: str) -> None:
 def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
     names = (scenarios.PLANETLAB.format(1), scenarios.FIXTURE, scenarios.SEATTLE)
-    try:
-        for name in names:
-            print(f"sha256 {scenarios.checksum(name)}  {name}")
-    except pytest.skip.Exception as reason:
-        print(f"skipped: {reason}")
-        return
+    for name in names:
+        print(f"sha256 {scenarios.checksum(name)}  {name}")
     print("relative error = |estimate - truth| / truth over all pairs i < j; worst seed (median)")
     print(f"{'what':52} {'Serf (Go)':>10} {'serf()':>18} {'default':>18}   must reach")
     planetlab(1, "PlanetLab 490, 1000 rounds")
