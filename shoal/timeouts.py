@@ -55,7 +55,7 @@ def call_at(
     Such a callback would run in every iteration of the loop until the clock's next tick.
     """
     handle: asyncio.Handle = loop.call_at(when, callback, *args)
-    if hasattr(handle, "when") or when <= loop.time():
+    if hasattr(handle, "when") or not 0 < when - loop.time() < _UVLOOP_TICK:
         return handle
     handle.cancel()
     return loop.call_later(_UVLOOP_TICK, callback, *args)
