@@ -5,7 +5,7 @@ that has the same key, and drops a broadcast at the retransmit limit. The module
 packets, choose receivers or use timers. A queue's `take` method selects the messages for one
 packet. So that `take` need not sort the queue, broadcasts with the same transmit count are stored
 together, in a "tier". Within a tier, `BroadcastQueue` keeps one stack (a "bucket") for each message
-size.
+size. `take_by_rank` fills a packet from several queues.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """
@@ -15,10 +15,13 @@ from __future__ import annotations
 import math
 from bisect import bisect_right, insort
 from collections import OrderedDict
+from collections.abc import Iterable
 
 #: `OrderedQueue.take` skips broadcasts that do not fit in the packet. After this many skips in one
 #: tier, `take` continues with the next tier.
 SKIPPED_MAX = 8
+#: A queue that has been crowded out of this many packets in a row goes first in the next.
+CROWDED_OUT_MAX = 3
 
 
 def retransmit_limit(mult: int, n: int) -> int:
@@ -99,7 +102,7 @@ class BroadcastQueue:
     ([b'news', b'b'], [])
     """
 
-    __slots__ = ("_keyed", "_stale", "_tiers", "count")
+    __slots__ = ("_keyed", "_stale", "_tiers", "count", "crowded_out")
 
     def __init__(self) -> None:
         self._tiers: list[_Tier] = [_Tier()]
@@ -107,6 +110,7 @@ class BroadcastQueue:
         # How many superseded broadcasts are still in buckets; `take` or `_compact` removes them.
         self._stale = 0
         self.count = 0
+        self.crowded_out = 0  # for `take_by_rank`
 
     def __len__(self) -> int:
         return self.count
@@ -291,13 +295,14 @@ class OrderedQueue:
     ([b'a', b'bb'], [])
     """
 
-    __slots__ = ("_keyed", "_tiers", "count")
+    __slots__ = ("_keyed", "_tiers", "count", "crowded_out")
 
     def __init__(self) -> None:
         # Indexed by the number of transmissions; each tier is keyed by broadcast number.
         self._tiers: list[OrderedDict[int, Broadcast]] = [OrderedDict()]
         self._keyed: dict[str, int] = {}
         self.count = 0
+        self.crowded_out = 0  # for `take_by_rank`
 
     def add(self, message: bytes, *, number: int, key: str | None = None) -> Broadcast | None:
         """Queue a message as a broadcast; `number` must be an ID that is not in use.
@@ -377,3 +382,43 @@ class OrderedQueue:
         self.count -= 1
         if broadcast.key is not None:
             del self._keyed[broadcast.key]
+
+
+def take_by_rank(
+    queues: Iterable[BroadcastQueue | OrderedQueue],
+    *,
+    room: int,
+    parts: int,
+    limit: int,
+    times: int,
+    is_leftover: bool,
+) -> tuple[list[bytes], list[Broadcast]]:
+    """Fill one packet from `queues` in their order, but let no queue starve.
+
+    A queue is crowded out of a packet if it sends nothing, or if earlier queues have used over half
+    of the room and some of its messages do not fit. After `CROWDED_OUT_MAX` such packets in a row,
+    it goes first. A few small messages therefore always precede the backlog of a later queue.
+
+    `is_leftover` says that `room` is only what other messages have left of the packet. Such a
+    packet does not count, because going first in it may be worth nothing. The other arguments and
+    the result are those of `BroadcastQueue.take`.
+    """
+    waiting = [queue for queue in queues if queue.count]
+    if len(waiting) == 1:
+        waiting[0].crowded_out = 0
+        return waiting[0].take(room=room, parts=parts, limit=limit, times=times)
+    if not is_leftover:
+        waiting.sort(key=lambda queue: -max(queue.crowded_out, CROWDED_OUT_MAX - 1))
+    messages: list[bytes] = []
+    finished: list[Broadcast] = []
+    half = room / 2
+    for queue in waiting:
+        count = queue.count
+        taken, done = queue.take(room=room, parts=parts - len(messages), limit=limit, times=times)
+        if not is_leftover:
+            is_served = len(taken) == count or (taken and room >= half)
+            queue.crowded_out = 0 if is_served else queue.crowded_out + 1
+        room -= sum(map(len, taken)) + 2 * len(taken)
+        messages += taken
+        finished += done
+    return messages, finished

@@ -163,7 +163,7 @@ class Config:
         meta_size_max: Maximum size of this member's metadata, at most 512. The limit for other
             members' metadata is always 512 (memberlist's `MetaMaxSize`).
         members_max: Maximum number of members in the table, including dead members.
-        user_broadcasts_max: Maximum number of queued user broadcasts.
+        user_broadcasts_max: Maximum number of queued user broadcasts of each priority.
         user_broadcast_share: Fraction of the packets, 0 to 1, in which user broadcasts have
             priority while membership updates are also queued. In each packet, the kind of broadcast
             that has priority is packed first, and the other kind fills the remaining space.

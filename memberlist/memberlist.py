@@ -684,12 +684,13 @@ class Memberlist:
             payload: The data, which must fit in a packet together with its headers.
             now: The current time.
             key: A later broadcast with the same key and priority supersedes this one.
-            priority: 0 to 9; higher priorities are sent first.
+            priority: 0 to 9. Each priority has its own queue, and higher priorities are sent first.
+                A queue that has been crowded out of three packets in a row goes first in the next.
 
         Raises:
             PayloadTooLarge: `payload` doesn't fit a packet.
-            QueueFull: `config.user_broadcasts_max` broadcasts are already queued, and this
-                broadcast supersedes none of them.
+            QueueFull: `config.user_broadcasts_max` broadcasts of this priority are already queued,
+                and this broadcast supersedes none of them.
             NotRunning: This member has left.
         """
         if self._over:

@@ -52,6 +52,12 @@ from memberlist.wire.messages import Dead, PushPull, Suspect
 REFUTATION_ROUNDS = 10
 #: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
+#: A received list is not gossiped if it has more new records than this, and also more than
+#: `LIST_RATIO` times as many as the member table; see `Membership.merge`.
+LIST_GOSSIPED_MAX = 1000
+LIST_RATIO = 10
+#: Seconds for which a record of such a list is still forwarded if it also arrives by gossip.
+LIST_HELD_TIME = 60.0
 
 
 @define
@@ -132,6 +138,8 @@ class Membership:
         self._asking: dict[str, AddressClaim] = {}
         # Invariant: there is one timer for each dead or left member, except for this member.
         self._reaping: dict[str, Timer] = {}
+        # The records of a long list that this member has not gossiped, by name; see `merge`.
+        self._held: dict[str, Node] = {}
 
     @property
     def suspicions(self) -> dict[str, Suspicion]:
@@ -146,6 +154,8 @@ class Membership:
         `source` is the packet's source address, or None if the message arrived on a stream.
         """
         known = self._get(node.name)
+        if self._held and self._held.get(node.name) == known == node:
+            self._news.announce_alive(self._held.pop(node.name))
         if known is node:
             return
         if node.name == self._core.name:
@@ -190,8 +200,11 @@ class Membership:
         if (node.meta, node.address, node.versions) != (known.meta, known.address, known.versions):
             self._core.emit(MemberUpdated(node, known))
 
-    def _welcome_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Add unknown members as alive, except those that an admission check rejects."""
+    def _welcome_newcomers(self, nodes: Iterable[Node], *, is_held: bool = False) -> None:
+        """Add unknown members as alive, except those that an admission check rejects.
+
+        The members are gossiped, unless `is_held`; see `merge`.
+        """
         accepted: list[Node] = []
         emit, refusal, members = self._core.outputs.append, self._refusal, len(self._table)
         try:
@@ -205,7 +218,9 @@ class Membership:
         finally:  # `accept` may raise after some members have been reported.
             if accepted:  # New members have no timers, so `_store` would have nothing to cancel.
                 self._table.add(accepted)
-                self._news.announce_newcomers(accepted)
+                if is_held:
+                    self._held |= {node.name: node for node in accepted}
+                self._news.announce_newcomers(() if is_held else accepted)  # starts the rounds
                 self._introduce(accepted)
 
     def _introduce(self, nodes: list[Node]) -> None:
@@ -369,7 +384,7 @@ class Membership:
             # ignores its incarnation.
             self._begin_suspicion(known, claim, probe)
         elif running is not None:
-            self._confirm(known, running, claim)
+            self._confirm(known, running, claim, probe)
         elif newer:
             self._store(known.replaced(state=known.state, incarnation=claim.incarnation))
 
@@ -396,13 +411,15 @@ class Membership:
         timer = self._core.timers.arm(suspicion.deadline, self._expire, node.name)
         self._running[node.name] = _Running(suspicion, timer)
         self._core.stats.suspicions += 1
-        self._gossip_suspect(claim)
+        self._gossip_suspect(claim, probe)
         self._core.emit(MemberSuspected(node, suspicion.evidence(self._core.awareness.score)))
 
-    def _confirm(self, known: Node, running: _Running, claim: Suspect) -> None:
+    def _confirm(
+        self, known: Node, running: _Running, claim: Suspect, probe: ProbeRecord | None
+    ) -> None:
         if not running.suspicion.confirm(claim.sender):
             return
-        self._gossip_suspect(claim)
+        self._gossip_suspect(claim, probe)
         evidence = running.suspicion.evidence(self._core.awareness.score)
         self._core.emit(SuspicionConfirmed(known, evidence))
         self._core.timers.cancel(running.timer)
@@ -413,9 +430,9 @@ class Membership:
                 running.suspicion.deadline, self._expire, known.name
             )
 
-    def _gossip_suspect(self, claim: Suspect) -> None:
+    def _gossip_suspect(self, claim: Suspect, probe: ProbeRecord | None) -> None:
         message = encode_suspect(claim.incarnation, claim.node, claim.sender)
-        self._news.announce(claim.node, message)
+        self._news.announce(claim.node, message, is_probed=probe is not None)
 
     def _expire(self, name: str) -> None:
         """Declare a member dead when its suspicion timer expires.
@@ -481,7 +498,8 @@ class Membership:
         node = known.replaced(state=state, incarnation=claim.incarnation)
         self._store(node)
         message = encode_dead(claim.incarnation, claim.node, claim.sender)
-        self._news.announce(node.name, message)
+        is_probed = own and running is not None and running.suspicion.probe is not None
+        self._news.announce(node.name, message, is_probed=is_probed)
         if state is LEFT:
             self._core.emit(MemberLeft(node))
         else:
@@ -664,6 +682,7 @@ class Membership:
         self._reaping.clear()
         self._disputed.clear()
         self._asking.clear()
+        self._held = {}
         for node in self._table.not_alive():
             if node.name == self._core.name:
                 continue
@@ -704,19 +723,31 @@ class Membership:
     # --- merging -----------------------------------------------------------------------------
 
     def merge(self, state: PushPull, source: Address) -> str | None:
-        """Merge a peer's push/pull; return the reason if it is rejected entirely, or else None."""
+        """Merge a peer's push/pull; return the reason if it is rejected entirely, or else None.
+
+        New records are gossiped, so that two clusters that meet learn of each other quickly. But a
+        member that knew few others would spend minutes on telling a large cluster about itself. It
+        holds such a list instead, and forwards only the records that then arrive by gossip, which
+        shows that they are still spreading. If it did not, rumours would die out among the new
+        members of a starting cluster.
+
+        Deviation: Go's memberlist gossips every list.
+        """
         get = self._get
         news = [node for node in state.nodes if get(node.name) is not node]
         if reason := self._merge_refusal(state, news):
             self._core.stats.reject("merge-refused")
             self._core.emit(MergeRefused(source, reason))
             return reason
+        is_held = len(news) > max(LIST_GOSSIPED_MAX, LIST_RATIO * len(self._table))
+        if is_held:
+            self._core.timers.arm(self._core.now + LIST_HELD_TIME, self._drop_held)
         newcomers: dict[str, Node] = {}
         for node in news:
             name, alive = node.name, node.state is ALIVE
             known = get(name)
             if newcomers and (known is not None or not alive or name in newcomers):
-                self._welcome_newcomers(newcomers.values())
+                self._welcome_newcomers(newcomers.values(), is_held=is_held)
                 newcomers = {}
                 known = get(name)
             if known is None and alive:
@@ -727,11 +758,14 @@ class Membership:
                 self._merge_not_alive(node)
             elif node.incarnation > known.incarnation or node.address != known.address:
                 self.alive(node, None)
-        self._welcome_newcomers(newcomers.values())
+        self._welcome_newcomers(newcomers.values(), is_held=is_held)
         self._core.stats.push_pulls += 1
         if state.user_state:
             self._core.emit(UserStateReceived(source, state.user_state, state.join))
         return None
+
+    def _drop_held(self, _: object) -> None:
+        self._held = {}
 
     def _merge_about_self(self, node: Node, accuser: str) -> None:
         if node.state is ALIVE:

@@ -105,8 +105,8 @@ class Config:
         leave_propagate_delay: Time to wait after memberlist's leave has completed, so that the
             other members can learn that this member has left.
         queue_depth_max: Maximum number of queued broadcasts of one kind (intents, queries, events).
-            At the limit, this member's new events, broadcast queries and `force_leave` calls are
-            rejected with `QueueFull`, and other members' messages are not forwarded.
+            At the limit, other members' messages are not forwarded, and `fire` and a broadcast
+            `query` raise `QueueFull`. For `force_leave`, only this member's own intents count.
         queue_depth_min: If this value is not 0, `queue_depth_max` is ignored, and the queue limit
             is the larger of this value and twice the number of members.
         coalesce_period: Maximum time for which membership changes are coalesced; 0 reports each

@@ -166,10 +166,14 @@ class Core:
     def require_room(self, kind: Kind) -> None:
         """Check that the gossip queue for messages of type `kind` has room for another broadcast.
 
+        Forwarded events and queries count, because they show that the cluster is overloaded with
+        that kind. Forwarded intents do not: an ordinary rolling restart fills their queue.
+
         Raises:
             QueueFull: The queue is full.
         """
-        if self.depth(kind) >= (limit := self.depth_max):
+        depth = self.own_depths[kind] if kind is Kind.INTENT else self.depth(kind)
+        if depth >= (limit := self.depth_max):
             raise QueueFull(_PLURAL[kind], limit)
 
     def require_window(self, kind: Kind) -> None:
@@ -227,7 +231,7 @@ class Core:
             self.backlogs[kind].add(number, queued.ltime)
         self.stats.messages_sent += 1
         self.stats.bytes_sent += len(payload)
-        self.outputs.append(Broadcast(number, payload, kind, key))
+        self.outputs.append(Broadcast(number, payload, kind, key, not queued.is_own))
         return number
 
     def broadcast_finished(self, number: int) -> bool:

@@ -513,9 +513,9 @@ class SerfAgent(Routing):
         return result
 
     def _require_room(self) -> None:
-        """Raise `QueueFull` if the broadcast queue is full and this member has live peers."""
+        """Raise `QueueFull` if this member has live peers, and too many unsent broadcasts."""
         limit = self.membership.config.user_broadcasts_max
-        if len(self._broadcasts) >= limit and len(self.members) > 1:
+        if self.events.unsent >= limit and len(self.members) > 1:
             with combined_errors():
                 raise serfevents.QueueFull("broadcasts", limit)
 

@@ -139,7 +139,7 @@ def test_a_lone_member_keeps_its_updates_until_another_joins() -> None:
 
     hears(a, alive("b"), now=999.0)
 
-    assert {output.messages for output in gossip_of(a, 999.5)} == {(alive("b"), alive("a", 1))}
+    assert {output.messages for output in gossip_of(a, 999.5)} == {(alive("a", 1), alive("b"))}
 
 
 def test_gossip_can_be_turned_off_by_interval_or_by_number() -> None:
@@ -436,13 +436,14 @@ def test_broadcasts_are_bounded_when_they_are_given() -> None:
     with pytest.raises(QueueFull, match="user broadcasts") as refusal:
         a.broadcast(b"three", 0.0)
     with pytest.raises(QueueFull):
-        a.broadcast(b"three", 0.0, key="k", priority=1)
+        a.broadcast(b"three", 0.0, key="l")
     assert refusal.value.limit == 2
 
     a.broadcast(b"instead", 0.0, key="k")
+    a.broadcast(b"in another queue", 0.0, priority=1)
     a.check_invariants()
 
-    assert a.dump()["user_queue"] == 2
+    assert a.dump()["user_queue"] == 3
 
 
 @pytest.mark.parametrize(

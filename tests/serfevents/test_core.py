@@ -52,6 +52,18 @@ def test_a_full_queue_rejects_local_messages_and_drops_forwarded_ones() -> None:
     assert a.stats.rejected == {"queue-full": 1}
 
 
+def test_forwarded_intents_leave_room_for_this_members_own() -> None:
+    a = core(queue_depth_max=1)
+    a.pass_on(Kind.INTENT, b"x", "b")
+
+    a.require_room(Kind.INTENT)
+    a.originate(Kind.INTENT, b"y", key="c")
+
+    assert [each.is_forwarded for each in a.outputs] == [True, False]
+    with pytest.raises(QueueFull, match="intents"):
+        a.require_room(Kind.INTENT)
+
+
 @pytest.mark.parametrize(
     ("least", "members", "depth"), [(0, 100, 9), (16, 100, 200), (999, 1, 999)]
 )

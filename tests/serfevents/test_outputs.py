@@ -33,10 +33,13 @@ def test_an_output_can_not_be_changed(kind: type) -> None:
             setattr(output, name, 1)
 
 
-def test_intents_go_before_queries_and_these_before_events() -> None:
-    order = [Broadcast(1, b"", kind).priority for kind in (Kind.EVENT, Kind.QUERY, Kind.INTENT)]
+def test_own_broadcasts_go_first_and_forwarded_intents_last() -> None:
+    own = [Broadcast(1, b"", kind) for kind in (Kind.INTENT, Kind.QUERY, Kind.EVENT)]
+    forwarded = [
+        Broadcast(1, b"", kind, is_forwarded=True) for kind in (Kind.QUERY, Kind.EVENT, Kind.INTENT)
+    ]
 
-    assert order == [0, 1, 2]
+    assert [each.priority for each in own + forwarded] == [5, 4, 3, 2, 1, 0]
 
 
 def test_changes_are_named_as_handlers_know_them() -> None:

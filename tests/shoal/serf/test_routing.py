@@ -92,6 +92,7 @@ def test_a_direct_query_needs_no_room_for_broadcasts_but_an_intent_does():
     b.fire("fills the queue", b"", 5.0)
     b.query("direct", b"", 5.0, nodes=["a"], broadcast=False)
     assert NotSent not in map(type, iter(b.poll, None))
+    b.force_leave("c", 5.0)
     b.leave(5.0)
     assert run([a, b], 5, 20, NotSent)
     assert b.is_over
