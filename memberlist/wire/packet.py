@@ -190,10 +190,16 @@ class PacketCodec:
             message: The message, including its type byte.
             crc: Whether the receiver is known to support a checksum.
         """
+        return self.wrap(self.compress(message), crc)
+
+    def compress(self, message: bytes) -> bytes:
+        """Do the first step of `seal`, whose result is the same for every receiver."""
         if self._compression and len(message) >= self._compression_size_min:
-            compressed = encode_compressed(message)
-            if len(compressed) < len(message):
-                message = compressed
+            return min(message, encode_compressed(message), key=len)
+        return message
+
+    def wrap(self, message: bytes, crc: bool) -> bytes:
+        """Do the rest of `seal`."""
         if crc:
             message = b"\x0c" + crc32(message).to_bytes(4, "big") + message
         if self._ring and self._verify_outgoing:

@@ -4,6 +4,7 @@ import contextlib
 import random
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import example, given
@@ -23,6 +24,7 @@ from memberlist import (
     QueueFull,
     SendDatagram,
 )
+from memberlist.wire.codec import encode_compressed
 from memberlist.wire.messages import IndirectPing, Ping
 from memberlist.wire.packet import PacketCodec, PacketLimits
 from tests.memberlist.vocabulary import (
@@ -118,6 +120,18 @@ def test_all_members_of_a_round_get_the_same_least_sent_updates() -> None:
 
     assert sorted(output.to for output in told) == [address(name) for name in "bcd"]
     assert [output.messages for output in told] == [(User(b"one"), User(b"two"))] * 3
+
+
+def test_a_round_compresses_its_packet_once(monkeypatch) -> None:
+    compress = Mock(wraps=encode_compressed)
+    monkeypatch.setattr("memberlist.wire.packet.encode_compressed", compress)
+    a = machine("a", knows="bcd", **TALKING, retransmit_mult=1, compression=True)
+    a.broadcast(bytes(1000), 0.0)
+
+    told = gossip_of(a, 1.0)
+
+    assert [output.messages for output in told] == [(User(bytes(1000)),)] * 3
+    assert compress.call_count == 1
 
 
 def test_a_member_with_no_updates_is_silent_and_does_not_even_wake() -> None:
