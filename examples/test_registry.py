@@ -1,30 +1,41 @@
 """Test `registry/` under generated faults, with `python -m pytest examples/test_registry.py`."""
 
+from collections import defaultdict
+from itertools import count
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import patch
 
 from attrs import frozen
 from hypothesis import example, given
 from hypothesis import strategies as st
+from registry import agent
 from registry.agent import Agent
-from registry.catalogue import GRACE
+from registry.catalogue import GRACE, HANDOVER
 from registry.client import Client
-from registry.messages import Lookup
+from registry.messages import WAIT, Listing, Lookup, decode, encode
 from registry.server import Server
 
-from memberlist import SendMessage
+from memberlist import MemberFailed, SendMessage
 from memberlist.testing import Cluster
 from memberlist.testing.strategies import Call, Crash, Restart, fast_settings, play, scenarios
 from raft.testing import SimulatedDisk
 from raft.wal import WalStorage
 
 SERVERS, AGENTS = ["n1", "n2", "n3"], ["n4", "n5", "n6"]
+SERVICES = ["web", "web2"]  # One name begins with the other.
 
 
 def make(birth):
     if birth.name in SERVERS:
         storage = WalStorage(birth.disk, log_id=birth.rng.randbytes(16))
-        return Server(birth.name, storage, rng=birth.rng, now=birth.now)
-    return Agent(birth.name, rng=birth.rng, now=birth.now)
+        return Server(birth.name, storage, rng=birth.rng, now=birth.now, servers=SERVERS)
+    return Agent(birth.name, rng=birth.rng, now=birth.now, servers=SERVERS)
+
+
+def long_pauses():
+    """Make the agents of six members pause for as long as in a pool of 5,000."""
+    return patch.object(agent, "REPEAT_RATE", agent.REPEAT_RATE * 6 / 5000)
 
 
 class Registry(Cluster):
@@ -87,9 +98,92 @@ class Registry(Cluster):
         return [each.address for each in requests if each and each.address]
 
 
+class Observed(Registry):
+    """Checks the replies to look-ups, which reach every server, even across a partition.
+
+    They are sent every second, and whenever an agent reports that a server has confirmed a change.
+    """
+
+    def __init__(self, seed=1):
+        self.offers = defaultdict(lambda: [None])  # all addresses, by agent and service
+        self.confirmed = defaultdict(int)  # the position in `offers` of the last confirmed one
+        self.doubtful = set()  # the agents whose sessions may have ended
+        self.newest = dict.fromkeys(SERVICES, 0)  # the highest index in any reply
+        self.listings, self.pending, self.ids = {}, {}, count()
+        super().__init__(seed)
+        self.observe()
+
+    def call(self, name, method, *args):
+        if method == "register":
+            self.offers[name, args[0]].append(args[1])
+        elif method == "leave":
+            self.doubtful.add(name)
+        return super().call(name, method, *args)
+
+    def crash(self, name):
+        self.doubtful.update(AGENTS if name in SERVERS else [name])
+        super().crash(name)
+
+    def route(self, name, output):
+        if isinstance(output, SendMessage) and output.name == "observer":
+            self.check_reply(decode(output.data))
+        elif isinstance(output, MemberFailed):
+            self.doubtful.add(output.node.name)
+        elif isinstance(output, str) and output.endswith(("not listed", ":80", ":81")):
+            key = name, output.partition(":")[0]
+            self.confirmed[key] = len(self.offers[key]) - 1
+            self.at(self.now, self.look_up_everywhere, "observer", key[1], False)
+        super().route(name, output)
+
+    def observe(self, *_):
+        self.look_up_everywhere("observer", self.rng.choice(SERVICES), self.rng.random() < 0.5)
+        self.at(self.now + 1, self.observe, "observer")
+
+    def look_up_everywhere(self, _, service, waits):
+        for name in SERVERS:
+            if name in self.machines and not self.is_paused(name):
+                self.begin(name, service, waits=waits)
+
+    def begin(self, name, service, *, waits):
+        """Send a look-up, and return its record, which gets a `reply` and the time it `ended`."""
+        request = Lookup(service, index=self.newest[service] if waits else None, id=next(self.ids))
+        self.pending[request.id] = record = SimpleNamespace(
+            request=request,
+            server=self.machine(name),
+            began=self.now,
+            newest=self.newest[service],
+            confirmed=self.confirmed.copy(),
+        )
+        self.give(name, "receive", (encode(request), "observer"))
+        return record
+
+    def check_reply(self, reply):
+        record = self.pending.pop(reply.id)
+        record.reply, record.ended = reply, self.now
+        if not isinstance(reply, Listing):
+            return
+        service, listed = record.request.service, sorted(each.address for each in reply.instances)
+        assert reply.index >= record.newest, "a listing is older than an earlier one"
+        assert self.listings.setdefault((service, reply.index), listed) == listed, "same index"
+        self.newest[service] = max(self.newest[service], reply.index)
+        by_agent = {address.partition(":")[0]: address for address in listed}
+        assert len(by_agent) == len(listed) == reply.total, "a listing has the wrong length"
+        for name in AGENTS:
+            since = 0 if name in self.doubtful else record.confirmed[name, service]
+            offers = self.offers[name, service][since:]
+            assert by_agent.get(name) in offers, (
+                f"a listing contradicts the registrations of {name}"
+            )
+
+    def check_look_ups_end(self):
+        for record in self.pending.values():
+            if record.server in self.machines.values():
+                assert self.now - record.began < 2 * WAIT + 1, "a look-up never ended"
+
+
 @st.composite
 def registrations(draw):
-    name, service = draw(st.sampled_from(AGENTS)), draw(st.sampled_from(["web", "db"]))
+    name, service = draw(st.sampled_from(AGENTS)), draw(st.sampled_from(SERVICES))
     address = draw(st.sampled_from([f"{name}:80", f"{name}:81", None]))
     return Call(name, "register", (service, address))
 
@@ -129,15 +223,16 @@ def faults(draw):
     return steps
 
 
-def check_catalogue(cluster, scenario):
+def check_catalogue(cluster, scenario, seconds=GRACE + 30):
     """Once the faults end, exactly the live agents' services are listed."""
     play(scenario, cluster, heals=False)
     cluster.end_faults()
-    cluster.fast_forward(GRACE + 30)
-    for service in "web", "db":
+    cluster.fast_forward(seconds)
+    for service in SERVICES:
         listed, offered = set(cluster.listed(service)), set(cluster.offered(service))
         assert listed <= offered, "an instance that has ended is listed"
         assert listed >= offered, "a live instance is missing"
+    cluster.check_look_ups_end()
 
 
 def check_restart(cluster):
@@ -157,9 +252,100 @@ def check_restart(cluster):
 @example([Outage(False, *AGENTS)])
 @example([Outage(True, *AGENTS)])
 def test_the_catalogue_lists_exactly_the_live_agents_services(scenario):
-    cluster = Registry()
+    cluster = Observed()
     check_catalogue(cluster, scenario)
     check_restart(cluster)
+
+
+@fast_settings(max_examples=5)
+@given(faults())
+def test_the_catalogue_also_recovers_with_long_pauses(scenario):
+    with long_pauses():
+        check_catalogue(Observed(), scenario, seconds=180)
+
+
+@fast_settings(max_examples=10)
+@given(st.lists(st.tuples(registrations(), st.sampled_from(SERVERS)), min_size=1, max_size=6))
+@example([(Call("n4", "register", ("web", "n4:81")), "n1")])
+@example([(Call("n4", "register", ("web2", each)), "n2") for each in ("n4:80", None)])
+def test_a_waiting_look_up_ends_at_a_change_or_else_after_its_wait(changes):
+    cluster = Observed()
+    for change, server in changes:
+        service = change.args[0]
+        before = cluster.begin(server, service, waits=False)
+        cluster.run(0.1)
+        waiting = cluster.begin(server, service, waits=True)
+        change.happen(cluster)
+        cluster.run(WAIT + 0.1)
+
+        assert waiting.request.id not in cluster.pending, "a look-up never ended"
+        old, new = ({it.address for it in each.reply.instances} for each in (before, waiting))
+        assert new == set(cluster.offered(service)), "a waiting look-up missed a change"
+        assert (waiting.ended - waiting.began < WAIT) == (new != old), "it ended at the wrong time"
+
+
+def test_a_delayed_registration_undoes_no_later_one():
+    cluster = Observed()
+    delayed = []
+    for address in "n4:81", "n4:80", None:
+        delayed.append(encode(cluster.machine("n4").registrations["web"]))
+        cluster.call("n4", "register", "web", address)
+        cluster.run(2)
+        for server in SERVERS:
+            for data in delayed:
+                cluster.call(server, "receive", data, "n4")
+            cluster.run(0.02)
+            cluster.begin(server, "web", waits=False)
+
+
+def test_a_quick_restart_unlists_only_what_has_ended():
+    cluster = Registry()
+    cluster.call("n4", "register", "web2", "n4:80")
+    cluster.run(2)
+    cluster.restart("n4")
+    cluster.run(2)  # The leader sees the new start before its registration.
+    cluster.call("n4", "register", "web", "n4:80")
+    end = cluster.now + HANDOVER + 1
+
+    while cluster.now < end:
+        assert "n4:80" in cluster.listed("web"), "a registration was interrupted"
+        cluster.run(0.1)
+    assert cluster.listed("web2") == [], "an instance that has ended is listed"
+
+
+def test_long_pauses_limit_the_traffic_but_delay_no_change():
+    with long_pauses():
+        cluster, sent = Registry(), []
+        cluster.fast_forward(60)
+        for name in SERVERS:
+            cluster.crash(name)
+        cluster.call("n4", "register", "web", "n4:81")
+        idle = cluster.machine("n5")
+        idle.send = lambda to, data: (sent.append(data), Agent.send(idle, to, data))
+        cluster.fast_forward(150)
+        assert 2 <= sum(b"Register" in data for data in sent) <= 7, "an idle agent's rate is wrong"
+
+        for name in SERVERS:
+            cluster.restart(name)
+        cluster.run(10)
+        assert "n4:81" in cluster.listed("web"), "a change is late"
+
+        cluster.pause("n5")
+        cluster.fast_forward(100)
+        assert "n5:80" not in cluster.listed("web"), "an instance that has ended is listed"
+        cluster.resume("n5")
+        cluster.run(10)
+        assert "n5:80" in cluster.listed("web"), "a live instance is missing"
+
+
+def test_a_broken_link_to_any_server_delays_no_change():
+    cluster = Registry()
+    for server, address in zip(SERVERS, ["n4:81", None, "n4:80"], strict=True):
+        cluster.heal()
+        cluster.cut("n4", server)
+        cluster.call("n4", "register", "web", address)
+        cluster.run(3)
+        assert set(cluster.listed("web")) == set(cluster.offered("web")), "a change is late"
 
 
 def test_a_look_up_lists_the_nearest_instance_first():

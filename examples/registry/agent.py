@@ -1,31 +1,42 @@
 """An agent keeps the services of its host registered."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from random import Random
 
-from .member import Member
-from .messages import Done, Error, Register, decode, encode, validate
+from msgspec.structs import replace
 
-REJOIN_AFTER = 5.0  # seconds without a reply from a leader
+from .member import Member
+from .messages import SILENCE, Done, Error, Register, decode, encode, validate
+
+REPEAT_RATE = 100  # confirmed registrations that the whole pool repeats each second
+RETRY_PAUSE = 3.0  # the longest average pause, in seconds, while a change is unconfirmed
 
 
 class Agent(Member):
-    """A member that tells the leader what should be listed. It stores nothing on disk."""
+    """A member that tells the servers what should be listed. It stores nothing on disk."""
 
-    def __init__(self, name: str, *, rng: Random, now: float) -> None:
-        super().__init__(name, rng=rng, now=now)
+    def __init__(self, name: str, *, rng: Random, now: float, servers: Sequence[str] = ()) -> None:
+        super().__init__(name, rng=rng, now=now, servers=servers)
         self.registrations: dict[str, Register] = {}  # by service
-        self._ids = count(rng.getrandbits(48))
+        self._rng, self._ids = rng, count(rng.getrandbits(48))
+        self._unconfirmed: set[str] = set()  # services
         self._reported: dict[str, str] = {}  # the last status of each service
-        self._rejoin_at = now + REJOIN_AFTER
+        self._changed_at = self._send_at = now
+        self._incarnation = self._silent_rounds = 0
+        # Neither of these shrinks when an outage makes other members look dead.
+        self._known_servers: set[str] = set()
+        self._pool_size = 1
+        self._turn, self._is_served = rng.randrange(3), False
 
     def register(self, service: str, address: str | None, now: float) -> None:
         """List this host's instance of a service at `address`, or remove it if that is None."""
-        request = Register(self.start_id, service, address, id=next(self._ids))
+        request = Register(self.start_id, service, address, servers=self.servers)
         validate(request)
         if service not in self.registrations or self.registrations[service].address != address:
             self.registrations[service] = request
+            self._renew(now)
         self.handle_timeout(now)
 
     def leave(self, now: float) -> None:
@@ -35,35 +46,60 @@ class Agent(Member):
         self.handle_timeout(now)
 
     def tick(self, now: float) -> None:
-        if not self.registrations or self.gossip.events.is_leaving:
-            self._rejoin_at = now + REJOIN_AFTER
-            return
-        servers = [each.name for each in self.gossip.members if "raft" in each.tags]
         # Rule 4: the leader may have ended this agent's session, so register again and again.
-        for request in self.registrations.values():
-            for server in servers:
-                self.send(server, encode(request))
-        # Rule 3: restarted servers answer probes, but do not know this agent until it joins.
-        if now >= self._rejoin_at and (seeds := servers or self.seeds):
-            self._rejoin_at = now + REJOIN_AFTER
-            self.gossip.join(seeds, now)
-            for service in self.registrations:
-                self._report(service, "waiting for a leader")
+        if (incarnation := self.gossip.membership.incarnation) != self._incarnation:
+            self._incarnation = incarnation  # It rises when the agent refutes its death.
+            self._renew(now)
+        if now < self._send_at or self.gossip.events.is_leaving:
+            return
+        self._send_round()
+        # Rule 5: the pause doubles after a change, up to a limit that grows with the pool.
+        self._pool_size = max(self._pool_size, len(self.gossip.members))
+        limit = self._pool_size * len(self.registrations) / REPEAT_RATE
+        pause = min(now - self._changed_at, limit)
+        if self._unconfirmed:
+            pause = min(pause, RETRY_PAUSE)
+        self._send_at = now + pause * self._rng.uniform(0.5, 1.5)
 
-    def handle_message(self, data: bytes, source: str, now: float) -> None:
-        with suppress(ValueError):
-            message = decode(data)
-            if isinstance(message, Done | Error):
-                self._handle_reply(message, now)
-            else:
-                self.send(source, encode(Error("this is an agent, not a server", id=message.id)))
-
-    def _handle_reply(self, reply: Done | Error, now: float) -> None:
+    def _renew(self, now: float) -> None:
+        """Give all registrations a higher version, which a server must confirm."""
+        version = next(self._ids)
         for service, request in self.registrations.items():
-            if request.id == reply.id:
-                self._rejoin_at = now + REJOIN_AFTER
-                status = f"registered at {request.address}" if request.address else "not listed"
-                self._report(service, reply.reason if isinstance(reply, Error) else status)
+            self.registrations[service] = replace(request, version=version, id=next(self._ids))
+        self._unconfirmed = set(self.registrations)
+        self._changed_at = self._send_at = now
+
+    def _send_round(self) -> None:
+        if not self._is_served:  # That server, or only the link to it, may be down.
+            self._turn += 1
+        self._is_served = False
+        self._known_servers.update(self.announcements)
+        if servers := sorted(self._known_servers):
+            for request in self.registrations.values():
+                self.send(servers[self._turn % len(servers)], encode(request))
+        if self.announcements and not self.registrations:  # No reply is due.
+            self._silent_rounds = 0
+        if self._silent_rounds > 3:
+            for service in self.registrations or ["agent"]:
+                self._report(service, SILENCE)
+        self._silent_rounds += 1
+
+    def handle_message(self, data: bytes, source: str, now: float) -> None:  # noqa: ARG002
+        with suppress(ValueError):
+            reply = decode(data)
+            for service, request in self.registrations.items():
+                if request.id == reply.id and isinstance(reply, Done | Error):
+                    self._handle_reply(service, reply)
+
+    def _handle_reply(self, service: str, reply: Done | Error) -> None:
+        self._silent_rounds = 0
+        if isinstance(reply, Error):
+            self._report(service, reply.reason)
+            return
+        self._is_served = True
+        self._unconfirmed.discard(service)
+        address = self.registrations[service].address
+        self._report(service, f"registered at {address}" if address else "not listed")
 
     def _report(self, service: str, status: str) -> None:
         if self._reported.get(service) != status:

@@ -15,24 +15,33 @@ from shoal.disk import DirectoryInUse, LogDirectory
 from .agent import Agent
 from .client import Client
 from .demo import demonstrate
+from .member import DEFAULT_SERVERS
 from .messages import Deploy, Error, Listing, Lookup
 from .server import Server
 from .udp import Driver, Stopped, parse_address
 
-SERVERS = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
+
+def check_servers(servers: list[str]) -> None:
+    if len(servers) != 3 or len(set(servers)) != 3:
+        raise ValueError(f"--servers must be three different addresses, not {','.join(servers)}")
 
 
 def run_server(driver: Driver, args: Namespace) -> None:
+    check_servers(args.servers)
+    if driver.name not in args.servers:
+        raise ValueError(
+            f"{driver.name} is not one of the three --servers {','.join(args.servers)}"
+        )
     with closing(LogDirectory(args.directory)) as storage, suppress(Stopped):
-        server = Server(driver.name, storage, rng=Random(), now=monotonic())
+        server = Server(driver.name, storage, rng=Random(), now=monotonic(), servers=args.servers)
         print(f"listening on {driver.name}", flush=True)
-        if seeds := [each for each in args.servers if each != args.address]:
-            server.join(seeds, monotonic())
+        server.join([each for each in args.servers if each != driver.name], monotonic())
         driver.run(server)
 
 
 def run_agent(driver: Driver, args: Namespace) -> None:
-    agent = Agent(driver.name, rng=Random(), now=monotonic())
+    check_servers(args.servers)
+    agent = Agent(driver.name, rng=Random(), now=monotonic(), servers=args.servers)
     for text in args.services:
         service, equals, address = text.partition("=")
         if not equals or service in agent.registrations:
@@ -104,7 +113,7 @@ def parse_arguments() -> Namespace:
         command.add_argument(
             "--servers",
             type=lambda text: [member_name(each) for each in text.split(",")],
-            default=SERVERS,
+            default=",".join(DEFAULT_SERVERS),
             help="default: %(default)s",
         )
     return parser.parse_args()

@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
 from math import inf
 from random import Random
 
@@ -10,7 +9,8 @@ from msgspec.structs import replace
 
 from memberlist import SendMessage
 
-from .messages import WAIT, Deploy, Done, Error, Listing, Lookup, decode, encode, validate
+from . import messages
+from .messages import Error, Lookup, Reply, Request
 
 RETRY_AFTER = 0.5  # seconds
 TIMEOUT = 10.0  # seconds; enough for an election
@@ -20,19 +20,20 @@ class Client:
     """Makes one request at a time, without sockets or clocks. It is no member of the pool."""
 
     def __init__(self, servers: Sequence[str], *, rng: Random) -> None:
-        self.reply: Listing | Done | Error | None = None
+        self.reply: Reply | None = None
         self._servers, self._rng = deque(servers), rng
         self._outputs: deque[SendMessage] = deque()
-        self._request: Lookup | Deploy | None = None
+        self._request: Request | None = None
         self._retry_at = self._deadline = inf
         self._problem = ""
 
-    def ask(self, request: Lookup | Deploy, now: float) -> None:
+    def ask(self, request: Request, now: float) -> None:
         """Start a request. Within `TIMEOUT`, `reply` is its result or an `Error`."""
-        validate(request)
-        self._request = replace(request, id=self._rng.getrandbits(53))
+        messages.validate(request)
+        servers = tuple(sorted(self._servers))
+        self._request = replace(request, id=self._rng.getrandbits(53), servers=servers)
         self.reply, self._deadline = None, now + TIMEOUT
-        self._problem = f"no reply from {', '.join(sorted(self._servers))}"
+        self._problem = f"{messages.SILENCE} (tried {', '.join(servers)})"
         self._send(now)
 
     def poll(self) -> SendMessage | None:
@@ -49,21 +50,23 @@ class Client:
             self._send(now)
 
     def receive(self, data: bytes, source: str, now: float) -> None:
-        with suppress(ValueError):
-            reply = decode(data)
-            if self._request is None or reply.id != self._request.id:
-                return
-            if isinstance(reply, Listing | Done):
-                self._finish(reply)
-            elif isinstance(reply, Error):  # Another server may succeed.
-                self._problem = f"{source}: {reply.reason}"
-                self._retry_at = min(self._retry_at, now + RETRY_AFTER)
+        if self._request is None or messages.decode_header(data).id != self._request.id:
+            return
+        try:
+            reply = messages.decode(data)
+        except ValueError as error:
+            reply = Error(f"cannot decode its reply: {error}")
+        if isinstance(reply, Error):  # Another server may succeed.
+            self._problem = f"{source}: {reply.reason}"
+            self._retry_at = min(self._retry_at, now + RETRY_AFTER)
+        elif isinstance(reply, Reply):
+            self._finish(reply)
 
     def _send(self, now: float) -> None:
         waits = isinstance(self._request, Lookup) and self._request.index is not None
-        self._retry_at = now + RETRY_AFTER + (WAIT if waits else 0)
-        self._outputs.append(SendMessage((self._servers[0], 0), encode(self._request)))
+        self._retry_at = now + RETRY_AFTER + (messages.WAIT if waits else 0)
+        self._outputs.append(SendMessage((self._servers[0], 0), messages.encode(self._request)))
 
-    def _finish(self, reply: Listing | Done | Error) -> None:
+    def _finish(self, reply: Reply) -> None:
         self.reply, self._request = reply, None
         self._retry_at = self._deadline = inf

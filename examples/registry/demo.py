@@ -1,6 +1,7 @@
 """The demonstration: starts servers and agents, kills two of them, and checks each result."""
 
 import os
+import socket
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -14,7 +15,6 @@ from .client import Client
 from .messages import Deploy, Listing, Lookup
 from .udp import Driver
 
-ANY_PORT = "127.0.0.1:0"
 INSTANCES = ["web1:80", "web2:80", "web3:80"]
 TIMEOUT = 60.0  # seconds for one step, on a very busy machine
 
@@ -72,14 +72,13 @@ class Demonstration:
         self.driver, self.client = driver, Client([], rng=Random())
 
     def run(self, directory: str, cleanup: ExitStack) -> None:
-        def start(role: str, argument: str, seed: str) -> Process:
-            return Process(cleanup, role, ANY_PORT, argument, "--servers", seed)
+        def start(role: str, address: str, argument: str) -> Process:
+            return Process(cleanup, role, address, argument, "--servers", ",".join(names))
 
-        first = start("server", f"{directory}/1", ANY_PORT)  # It is its own seed.
-        [seed] = self.printed([first], "listening on")
-        servers = [first, *(start("server", f"{directory}/{each}", seed) for each in (2, 3))]
-        agents = [start("agent", f"web={each}", seed) for each in INSTANCES]
+        names = free_addresses(3)
+        servers = [start("server", name, f"{directory}/{n}") for n, name in enumerate(names, 1)]
         self.client = Client(self.printed(servers, "listening on"), rng=Random())
+        agents = [start("agent", "127.0.0.1:0", f"web={each}") for each in INSTANCES]
         self.wait("a leader", lambda: any(map(term_led, servers)))
         print("Three servers found each other, and elected a leader.", flush=True)
 
@@ -128,6 +127,14 @@ class Demonstration:
         assert isinstance(listing, Listing)
         check("instances", sorted(each.address for each in listing.instances), expected)
         return listing
+
+
+def free_addresses(count: int) -> list[str]:
+    with ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(count)]
+        for each in sockets:
+            each.bind(("127.0.0.1", 0))
+        return ["{}:{}".format(*each.getsockname()) for each in sockets]
 
 
 def term_led(server: Process) -> int:

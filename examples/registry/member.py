@@ -2,21 +2,28 @@
 
 from collections import deque
 from collections.abc import Sequence
+from hashlib import sha256
 from math import inf
 from random import Random
 
 import memberlist
 import vivaldi
-from serfevents import UserEventReceived
+from serfevents import MembersChanged, Status, UserEventReceived
 from shoal import SerfAgent
 
 from .messages import DATAGRAM_SIZE
 
-GOSSIP, RAFT = b"\x01", b"\x02"  # the first byte of a datagram that is not JSON
+
+def label_of(servers: Sequence[str]) -> bytes:
+    """Return a registry's label. Without it, a reused address could merge two registries."""
+    return sha256(",".join(sorted(servers)).encode()).digest()[:8]
+
+
+DEFAULT_SERVERS = ("127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003")
+GOSSIP, RAFT = b"\x01", b"\x02"  # A datagram that is not JSON has one of these, and the label.
 INTERVAL = 1.0  # seconds between two calls of `tick`
-CONFIG = memberlist.Config.lan(
-    label=b"registry",
-    app_versions=(2, 5, 5),
+CONFIG = SerfAgent.CONFIG.changed(
+    label=label_of(DEFAULT_SERVERS),
     message_size=DATAGRAM_SIZE,
     probe_interval=0.5,  # detects a crash in half the usual time
     probe_timeout=0.25,
@@ -26,15 +33,22 @@ CONFIG = memberlist.Config.lan(
 
 
 class Member:
-    """A member of the gossip pool, without sockets or clocks. Its name is its address."""
+    """A member of the gossip pool, without sockets or clocks. Its name is its address.
 
-    def __init__(self, name: str, *, rng: Random, now: float) -> None:
+    Give all members the same three `servers`, in any order. Without them, a member has the label of
+    `DEFAULT_SERVERS`.
+    """
+
+    def __init__(self, name: str, *, rng: Random, now: float, servers: Sequence[str] = ()) -> None:
+        self.servers = tuple(servers)
+        self.label = label_of(servers or DEFAULT_SERVERS)
         self.start_id = rng.randbytes(8).hex()  # Rule 2: each start has its own identity.
         self.tags = {"start": self.start_id}
+        config = CONFIG.changed(label=self.label)
         self.gossip = SerfAgent(
-            name, None, CONFIG, rng=rng, now=now, tags=self.tags, coordinates=vivaldi.Config()
+            name, None, config, rng=rng, now=now, tags=self.tags, coordinates=vivaldi.Config()
         )
-        self.seeds: Sequence[str] = ()
+        self.announcements: dict[str, str] = {}  # of the live servers, by name
         self.outputs: deque[object] = deque()
         self._tick_at = now
         self._deploys: deque[bytes] = deque(maxlen=256)
@@ -48,16 +62,20 @@ class Member:
         return min(self._tick_at, inf if due is None else due)
 
     def join(self, seeds: Sequence[str], now: float) -> int:
-        self.seeds = seeds
         request = self.gossip.join(seeds, now)
         self.handle_timeout(now)
         return request
 
     def receive(self, data: bytes, source: str, now: float) -> None:
-        if data.startswith(GOSSIP):
-            self.gossip.receive_message(data[1:], now)
-        else:
+        kind, label, body = data[:1], data[1:9], data[9:]
+        if kind not in (GOSSIP, RAFT):
             self.handle_message(data, source, now)
+        elif label != self.label:  # `memberlist` would answer a join with an error.
+            return
+        elif kind == GOSSIP:
+            self.gossip.receive_message(body, now)
+        else:
+            self.handle_raft(body, now)
         self.handle_timeout(now)
 
     def handle_timeout(self, now: float) -> None:
@@ -69,7 +87,12 @@ class Member:
         for output in iter(self.gossip.poll, None):
             match output:
                 case memberlist.SendMessage(name, data):
-                    self.send(name, GOSSIP + data)
+                    self.send(name, GOSSIP + self.label + data)
+                case MembersChanged(members=members):  # Rule 5: no datagram walks all members.
+                    for each in members:
+                        self.announcements.pop(each.name, None)
+                        if each.status is Status.ALIVE and "raft" in each.tags:
+                            self.announcements[each.name] = each.tags["raft"]
                 case UserEventReceived(name="deploy", payload=payload):
                     if payload not in self._deploys:  # A client's retry fires a second event.
                         self._deploys.append(payload)
@@ -83,8 +106,11 @@ class Member:
     def on_deploy(self, version: str) -> None:
         self.outputs.append(f"deploy {version}")
 
+    def handle_raft(self, data: bytes, now: float) -> None:
+        """Handle a Raft message. An agent ignores it."""
+
     def handle_message(self, data: bytes, source: str, now: float) -> None:
-        """Handle a datagram that is not gossip."""
+        """Handle a request or a reply."""
         raise NotImplementedError
 
     def tick(self, now: float) -> None:

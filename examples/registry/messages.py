@@ -8,6 +8,9 @@ import msgspec
 DATAGRAM_SIZE = 8192  # macOS allows little more
 LISTED_MAX = 20  # instances in a reply, so that it fits in a datagram
 WAIT = 2.0  # seconds for which a server holds a look-up that waits for a change
+# Servers ignore another registry's packets, so the sender can only list the possible causes.
+CAUSES = "are down or unreachable, or use other --servers or another key"
+SILENCE = f"no server answers: the servers {CAUSES}"
 
 Word = Annotated[str, msgspec.Meta(max_length=64)]
 Address = Annotated[str, msgspec.Meta(max_length=128)]
@@ -25,18 +28,31 @@ def check_address(text: str) -> None:
         raise ValueError(f"an address must be a host and a port, such as web1:80, not {text!r}")
 
 
-class Message(msgspec.Struct, tag=True, kw_only=True, forbid_unknown_fields=True):
-    """A request or a reply. A reply has the `id` of its request."""
+class Header(msgspec.Struct, kw_only=True):
+    """The fields that every message has.
+
+    A reply has the `id` of its request. A request names the `servers` that it is meant for, so that
+    another registry ignores it.
+    """
 
     id: Number = 0
+    servers: tuple[Address, ...] = ()
+
+
+class Message(Header, tag=True, forbid_unknown_fields=True):
+    """A request or a reply."""
 
 
 class Register(Message):
-    """List the sender's instance of a service at `address`, or remove it if that is None."""
+    """List the sender's instance of a service at `address`, or remove it if that is None.
+
+    The agent raises `version` with each change, so that a delayed request cannot undo a later one.
+    """
 
     start_id: Word
     service: Word
     address: Address | None
+    version: Number = 0
 
     def __post_init__(self) -> None:
         check_word("service", self.service)
@@ -111,7 +127,15 @@ def decode(data: bytes) -> Request | Reply:
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise ValueError(f"bad request: {error!s:.200}") from None
+        raise ValueError(f"{error!s:.200}") from None
+
+
+def decode_header(data: bytes) -> Header:
+    """Return the header, even of a message of an unknown type, or else an empty header."""
+    try:
+        return msgspec.json.decode(data, type=Header)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return Header()
 
 
 def validate(request: Request) -> None:

@@ -1,8 +1,11 @@
 """A server replicates the catalogue, and answers requests."""
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from math import inf
 from random import Random
+from typing import Any
+from zlib import crc32
 
 import kvstore as kv
 import raft
@@ -21,13 +24,27 @@ CONFIG = raft.Config(
 )
 SETTINGS = Settings(requests_max=1000, request_timeout=3.0)
 WAITERS_MAX = 1000
+JOIN_PAUSE = 5.0  # seconds between two exchanges of the member list with unknown agents
+STARTUP = 3.0  # seconds in which a server should find the others
+
+# A step of a request takes the request, its source and the time. It returns the reply, or None.
+# To wait for the store, it passes the next step in the `context` of a query or a command.
+Step = Callable[[Any, str, float], Reply | None]
 
 
 class Server(Member):
     """A member that is also one of three Raft servers."""
 
-    def __init__(self, name: str, storage: WalStorage, *, rng: Random, now: float) -> None:
-        super().__init__(name, rng=rng, now=now)
+    def __init__(
+        self,
+        name: str,
+        storage: WalStorage,
+        *,
+        rng: Random,
+        now: float,
+        servers: Sequence[str] = (),
+    ) -> None:
+        super().__init__(name, rng=rng, now=now, servers=servers)
         self.replica = kv.Replica()
         raft_id = server_id(name, storage, rng)
         self.machine = InlineStateMachine(
@@ -36,7 +53,9 @@ class Server(Member):
         self._discovery = Discovery(self.machine, expect=3)
         self._reaper = catalogue.Reaper()
         self._waiters: dict[int, tuple[Lookup, str]] = {}
-        self._term_led = 0
+        self._rankings: dict[tuple[str, str | None], tuple[Listing, float]] = {}  # see `_list`
+        self._term_led, self._servers_found = 0, 3
+        self._started_at = self._join_at = now
 
     @property
     def is_leader(self) -> bool:
@@ -48,8 +67,7 @@ class Server(Member):
         return min(due for due in deadlines if due is not None)
 
     def handle_timeout(self, now: float) -> None:
-        announcements = [each.tags.get("raft") for each in self.gossip.members]
-        for output in self._discovery.update(announcements, now):
+        for output in self._discovery.update(self.announcements.values(), now):
             if isinstance(output, Announce):
                 self.gossip.set_tags(self.tags | {"raft": output.text}, now)
             else:
@@ -61,9 +79,11 @@ class Server(Member):
                     self._continue(outcome, now)
         for done in self.replica.watches.drain(now):
             if isinstance(done, kv.WaitDone):
-                self._list(*self._waiters.pop(done.wait))
+                self._run(self._list, *self._waiters.pop(done.wait), now)
 
     def tick(self, now: float) -> None:
+        if now >= self._started_at + STARTUP and len(self.announcements) != self._servers_found:
+            self._report_servers()
         if not self.is_leader:
             return
         if (term := self.machine.raft.term) != self._term_led:
@@ -74,85 +94,126 @@ class Server(Member):
             with suppress(raft.ProposalDropped):  # The next tick tries again.
                 self.machine.submit(kv.encode_command(kv.SessionClose(session)), now)
 
+    def _report_servers(self) -> None:
+        found = self._servers_found = len(self.announcements)
+        line = f"found {found} of 3 servers: {', '.join(sorted(self.announcements))}"
+        if found < 3:
+            line += f"; the others {messages.CAUSES}"
+        elif found > 3:
+            line += "; stop the extra ones, which become voters too"
+        self.outputs.append(line)
+
+    def handle_raft(self, data: bytes, now: float) -> None:
+        self.machine.receive(data, now)
+
     def handle_message(self, data: bytes, source: str, now: float) -> None:
-        if data.startswith(RAFT):
-            self.machine.receive(data[1:], now)
-            return
+        header = messages.decode_header(data)
+        if self.servers and not set(header.servers) <= set(self.servers):
+            return  # The message is for another registry.
         try:
             message = messages.decode(data)
         except ValueError as error:
-            self.send(source, messages.encode(Error(str(error))))
+            self._reply(header, source, Error(f"bad request: {error}"))
         else:
             if isinstance(message, Request):  # Replying to a reply could go on forever.
-                self._begin(message, source, now)
+                self._run(self._begin, message, source, now)
 
-    def _begin(self, request: Request, source: str, now: float) -> None:
+    def _run(self, step: Step, request: Request, source: str, now: float) -> None:
         try:
-            match request:
-                case Register():
-                    self._register(request, source, now)
-                case Lookup():  # Any query brings this replica up to date.
-                    query = kv.encode_command(kv.Get(catalogue.ROOT))
-                    self.machine.query(query, now, context=(request, source))
-                case Deploy() if len(self.gossip.members) == 1:
-                    self._reply(request, source, Error("this server knows no other member"))
-                case Deploy(version):
-                    self.gossip.fire("deploy", f"{version} {request.id}".encode(), now)
-                    self._reply(request, source, Done())
+            reply = step(request, source, now)
         except (ValueError, raft.ProposalDropped, raft.ReadRefused, serfevents.QueueFull) as error:
-            self._reply(request, source, Error(str(error)))
+            reply = Error(str(error))
+        if reply is not None:
+            self._reply(request, source, reply)
 
     def _continue(self, outcome: RequestCompleted | RequestFailed, now: float) -> None:
-        request, source = outcome.context
+        step, request, source = outcome.context
         if isinstance(outcome, RequestFailed):
             self._reply(request, source, Error(outcome.reason))
             return
-        match kv.decode_result(outcome.result):
-            case kv.GetOk():
-                self._look_up(request, source, now)
-            case kv.Ok() | kv.SessionOk() | kv.SessionExists():  # The key is still to be written.
-                self._begin(request, source, now)
-            case kv.PutOk() | kv.DeleteOk():
-                self._reply(request, source, Done())
-            case refusal:
-                self._reply(request, source, Error(str(refusal)))
+        result = kv.decode_result(outcome.result)
+        if isinstance(result, kv.Refusal) and not isinstance(result, kv.SessionExists):
+            self._reply(request, source, Error(str(result)))
+        else:
+            self._run(step, request, source, now)
 
-    def _register(self, request: Register, source: str, now: float) -> None:
+    def _begin(self, request: Request, source: str, now: float) -> Reply | None:
+        catch_up = kv.encode_command(kv.Get(catalogue.ROOT))  # Any query updates this replica.
+        match request:
+            case Register():
+                if self._sender(request, source, now):
+                    self.machine.query(catch_up, now, context=(self._register, request, source))
+            case Lookup():
+                self.machine.query(catch_up, now, context=(self._look_up, request, source))
+            case Deploy() if len(self.gossip.members) == 1:
+                return Error("this server knows no other member")
+            case Deploy(version):
+                self.gossip.fire("deploy", f"{version} {request.id}".encode(), now)
+                return Done()
+            case _:
+                return Error(f"this server does not handle {type(request).__name__}")
+        return None
+
+    def _sender(self, request: Register, source: str, now: float) -> serfevents.Member | None:
+        """Return the agent, if gossip shows that this start of it is alive."""
         agent = self.gossip.events.member(source)
-        if not (self.is_leader and agent and agent.status is serfevents.Status.ALIVE):
-            return  # The agent repeats its request, to every server.
-        if agent.tags.get("start") != request.start_id:
-            return  # The request is from an earlier start, or has overtaken the gossip.
-        if command := catalogue.next_command(self.replica.store, agent, request):
-            self.machine.submit(kv.encode_command(command), now, context=(request, source))
-        else:
-            self._reply(request, source, Done())
+        is_alive = agent and agent.status is serfevents.Status.ALIVE
+        if agent and is_alive and agent.tags.get("start") == request.start_id:
+            return agent
+        if now >= self._join_at:  # Rule 3: one agent's member list brings all the others.
+            self._join_at = now + JOIN_PAUSE
+            self.gossip.join([source], now, remember=False)
+        return None
 
-    def _look_up(self, request: Lookup, source: str, now: float) -> None:
-        prefix = catalogue.prefix(request.service)
-        index = self.replica.store.index_below(prefix)
+    def _register(self, request: Register, source: str, now: float) -> Reply | None:
+        if not (agent := self._sender(request, source, now)):
+            return None
+        if not (command := catalogue.next_command(self.replica.store, agent, request)):
+            return Done()
+        step = (lambda *_: Done()) if isinstance(command, kv.Txn) else self._register
+        self.machine.submit(kv.encode_command(command), now, context=(step, request, source))
+        return None
+
+    def _look_up(self, request: Lookup, source: str, now: float) -> Reply | None:
         if request.near and not self.gossip.events.member(request.near):
-            self._reply(request, source, Error(f"{request.near!r} is not a known member"))
-        elif request.index != index:
-            self._list(request, source)
-        elif len(self._waiters) >= WAITERS_MAX:
-            self._reply(request, source, Error("too many look-ups are waiting"))
-        else:
-            wait = self.replica.watches.wait(
-                kv.Range(prefix), index, now, timeout=messages.WAIT, actor=kv.UNRESTRICTED
-            )
-            self._waiters[wait] = request, source
+            return Error(f"{request.near!r} is not a known member")
+        prefix = catalogue.prefix(request.service)
+        if request.index != self._index(prefix):
+            return self._list(request, source, now)
+        if len(self._waiters) >= WAITERS_MAX:
+            return Error("too many look-ups are waiting")
+        revision = self.replica.store.index_below(prefix)
+        wait = self.replica.watches.wait(
+            kv.Count(prefix), revision, now, timeout=messages.WAIT, actor=kv.UNRESTRICTED
+        )
+        self._waiters[wait] = request, source
+        return None
 
-    def _list(self, request: Lookup, source: str) -> None:
-        prefix, near = catalogue.prefix(request.service), request.near or self.gossip.name
-        found = self.replica.store.range(prefix)
+    def _index(self, prefix: str) -> int:
+        # Rebuilt servers count their revisions from 1 again, but have another cluster ID.
+        offset = crc32(self.machine.raft.cluster_id.encode()) << 20
+        return offset + self.replica.store.index_below(prefix)
+
+    def _list(self, request: Lookup, _source: str, now: float) -> Listing:
+        """Reuse a current ranking for a second, or for as long as a watcher sees no change."""
+        prefix, key = catalogue.prefix(request.service), (request.service, request.near)
+        listing, ranked_at = self._rankings.pop(key, (None, now))
+        index = self._index(prefix)
+        is_too_old = request.index != index and now >= ranked_at + 1
+        if listing is None or listing.index != index or is_too_old:
+            listing, ranked_at = self._rank(prefix, request.near or self.gossip.name), now
+        self._rankings[key] = listing, ranked_at
+        if len(self._rankings) > 2 * WAITERS_MAX:
+            del self._rankings[next(iter(self._rankings))]  # the least recently used
+        return listing
+
+    def _rank(self, prefix: str, near: str) -> Listing:
         instances = [
             Instance(entry.value.decode(), self._rtt(near, entry.key.removeprefix(prefix)))
-            for entry in found.entries
+            for entry in self.replica.store.range(prefix).entries
         ]
         instances.sort(key=lambda each: inf if each.rtt is None else each.rtt)
-        nearest = instances[: messages.LISTED_MAX]
-        self._reply(request, source, Listing(nearest, len(instances), found.index))
+        return Listing(instances[: messages.LISTED_MAX], len(instances), self._index(prefix))
 
     def _rtt(self, first: str, second: str) -> float | None:
         if first == second:
@@ -160,9 +221,9 @@ class Server(Member):
         here, there = self.gossip.coordinate(first), self.gossip.coordinate(second)
         return here.distance_to(there) if here and there else None
 
-    def _reply(self, request: Request, source: str, reply: Reply) -> None:
+    def _reply(self, request: messages.Header, source: str, reply: Reply) -> None:
         reply.id = request.id
         self.send(source, messages.encode(reply))
 
     def _send_raft(self, to: str, data: bytes) -> None:
-        self.send(server_name(to), RAFT + data)
+        self.send(server_name(to), RAFT + self.label + data)

@@ -11,7 +11,7 @@ from memberlist import SendMessage
 
 from .client import Client
 from .member import Member
-from .messages import Deploy, Lookup, Reply
+from .messages import Reply, Request
 
 
 class Stopped(SystemExit):
@@ -64,7 +64,7 @@ class Driver:
             machine.receive(data, f"{host}:{port}", monotonic())
         raise Stopped(128 + self._signals.pop())
 
-    def ask(self, client: Client, request: Lookup | Deploy) -> Reply:
+    def ask(self, client: Client, request: Request) -> Reply:
         """Make a request, and wait for its reply."""
         client.ask(request, monotonic())
         self.run(client, until=lambda: client.reply)

@@ -1,6 +1,8 @@
-"""The scenarios of `examples/test_registry.py` pass the example, and find each broken rule."""
+"""`examples/test_registry.py` passes the example, and finds each broken rule and planted bug."""
 
+import inspect
 from math import inf
+from textwrap import dedent
 
 import pytest
 import test_registry as example
@@ -26,7 +28,7 @@ def search(number, count, *, restarts):
     @fast_settings(max_examples=count, phases=[Phase.generate], database=None)
     @given(example.faults())
     def run(scenario):
-        cluster = example.Registry()
+        cluster = example.Observed()
         example.check_catalogue(cluster, scenario)
         if restarts:
             example.check_restart(cluster)
@@ -106,3 +108,84 @@ def test_generated_scenarios_find_a_broken_rule(monkeypatch, mistake, message):
 
     with pytest.raises(AssertionError, match=message):
         search(0, 25, restarts=mistake is drop_unknown_agents_at_once)
+
+
+def faults():
+    search(0, 25, restarts=False)
+
+
+def changes():
+    test = example.test_a_waiting_look_up_ends_at_a_change_or_else_after_its_wait
+    moves = [("web", "n4:81"), ("web2", "n4:80"), ("web2", "n4:80"), ("web", None)]
+    test.hypothesis.inner_test([(example.Call("n4", "register", each), "n2") for each in moves])
+
+
+delays = example.test_a_delayed_registration_undoes_no_later_one
+links = example.test_a_broken_link_to_any_server_delays_no_change
+pauses = example.test_long_pauses_limit_the_traffic_but_delay_no_change
+restarts = example.test_a_quick_restart_unlists_only_what_has_ended
+
+# For each bug: the function, its text, the wrong text, and the test that must fail.
+BUGS = {
+    "a new address is ignored": (
+        (catalogue, "next_command", "kv.Put(key, address.encode(), owner=session)"),
+        "kv.Put(key, entry.value if entry else address.encode(), owner=session)",
+        changes,
+    ),
+    "a prefix matches another service": ((catalogue, "prefix", '}/"'), '}"', changes),
+    "a look-up skips its query": (
+        (Server, "_begin", "self.machine.query(catch_up, now, context=(self._look_up,"),
+        "return self._look_up(request, source, now); ((",
+        faults,
+    ),
+    "a wait never ends": ((Server, "_look_up", "timeout=messages.WAIT"), "timeout=None", faults),
+    "a wait ends at once": ((Server, "_look_up", ", revision, now"), ", -1, now", changes),
+    "a wait sees any service": (
+        (Server, "_look_up", "kv.Count(prefix)"),
+        "kv.Count(catalogue.ROOT)",
+        changes,
+    ),
+    "a wait misses a change": ((Server, "_look_up", "revision, now"), "2**40, now", changes),
+    "a ranking outlasts a change": (
+        (Server, "_list", "listing.index != index"),
+        "False",
+        changes,
+    ),
+    "a registration is confirmed before its write": (
+        (Server, "_register", "if isinstance(command, kv.Txn) else"),
+        "if True else",
+        changes,
+    ),
+    "a withdrawal deletes the whole service": (
+        (catalogue, "next_command", "kv.Delete(key)"),
+        "kv.DeleteRange(prefix(request.service))",
+        changes,
+    ),
+    "versions do not rise": ((Agent, "_renew", "version=version"), "version=0", delays),
+    "an agent keeps to one server": ((Agent, "_send_round", "_turn += 1"), "_turn += 0", links),
+    "a change waits for a long pause": (
+        (Agent, "tick", "if self._unconfirmed"),
+        "if False",
+        pauses,
+    ),
+    "idle agents never slow down": ((Agent, "tick", "if self._unconfirmed"), "if True", pauses),
+    "a refuted death is not repaired": ((Agent, "tick", "self._renew(now)"), "pass", pauses),
+    "a new start gets no time": (
+        (catalogue.Reaper, "ended", "HANDOVER if"),
+        "0 if",
+        restarts,
+    ),
+}
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_is_found(monkeypatch, bug):
+    (owner, name, right), wrong, test = BUGS[bug]
+    function, defined = getattr(owner, name), {}
+    source = dedent(inspect.getsource(function))
+    assert source.count(right) == 1
+    exec(source.replace(right, wrong), function.__globals__, defined)
+    monkeypatch.setattr(owner, name, defined[name])
+
+    with pytest.raises(AssertionError):
+        test()

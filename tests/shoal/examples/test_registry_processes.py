@@ -98,21 +98,27 @@ def test_a_signal_leaves_no_process_behind(start, tmp_path, name, created):
         ("agent 127.0.0.1:0 web=a:1 web=a:2", "one SERVICE=HOST:PORT for each service"),
         ("agent 127.0.0.1:0 web=80", "address"),
         ("server localhost:1 data", "expected an IPv4 address"),
-        ("server 127.0.0.1:0 used", "used is in use"),
+        ("server FREE used", "used is in use"),
+        ("server 127.0.0.1:0 data", "is not one of the three --servers"),
+        ("server FREE data --servers FREE", "must be three different addresses"),
+        ("agent FREE --servers TAKEN,TAKEN,FREE", "must be three different addresses"),
         ("lookup a/b", "service"),
-        ("lookup web", "no reply from"),
+        ("lookup web", "no server answers"),
     ],
 )
 def test_a_mistake_is_explained(start, tmp_path, command, message):
     with socket.socket(type=socket.SOCK_DGRAM) as silent, closing(LogDirectory(tmp_path / "used")):
         silent.bind(("127.0.0.1", 0))
         taken = "{}:{}".format(*silent.getsockname())
-        words = f"{command} --servers TAKEN".replace("TAKEN", taken).split()
+        if "--servers" not in command:
+            command += f" --servers TAKEN,FREE,{free_place()}"
+        words = command.replace("TAKEN", taken).replace("FREE", free_place()).split()
         status, _, errors = finish(start(*MAIN, *words))
 
     assert status in (1, 2)
     assert message in errors.partition("error: ")[2]
     assert "Traceback" not in errors
+    assert not (tmp_path / "data").exists()
 
 
 def test_running_the_folder_names_the_right_command(start):

@@ -1,15 +1,21 @@
 """The requests and limits of `examples/registry`, in virtual time."""
 
+from functools import partial
 from random import Random
 
 import pytest
 import test_registry as example
 from attrs import evolve
-from registry import catalogue, member, messages, server
+from registry import catalogue, client, member, messages, server
+from registry.agent import Agent
 from registry.messages import Deploy, Done, Error, Lookup, Register, decode, encode
 from test_registry import AGENTS, SERVERS
 
-from memberlist import SendMessage
+import kvstore as kv
+from memberlist import Keyring, SendMessage
+from raft.testing import SimulatedDisk
+from raft.wal import WalStorage
+from shoal import SerfAgent
 
 pytestmark = pytest.mark.slow
 
@@ -110,10 +116,11 @@ def test_a_bad_request_gets_its_reason(cluster):
     }.items():
         [reply] = cluster.tell_server("n1", data)
         assert reason in reply.reason
-    noise = [kind + Random(1).randbytes(99) for kind in (member.GOSSIP, member.RAFT)]
+    label = member.label_of(SERVERS)
+    noise = [kind + label + Random(1).randbytes(99) for kind in (member.GOSSIP, member.RAFT)]
 
     assert cluster.tell_server("n1", encode(Error("a reply")), *noise) == []
-    assert "not a server" in cluster.tell_server("n4", b"?", encode(Lookup("web")))[0].reason
+    assert cluster.tell_server("n4", b"?", encode(Lookup("web"))) == []
     assert sorted(cluster.listed("web")) == ALL
 
 
@@ -181,7 +188,7 @@ def test_a_minority_gives_an_error_and_no_stale_listing(cluster):
     cluster.crash("n3")
 
     assert cluster.ask(Lookup("web")).reason.startswith("n1: ")
-    assert cluster.events(str, at="n4")[-1] == "web: waiting for a leader"
+    assert cluster.events(str, at="n4")[-1] == "web: no leader is known"
 
 
 def test_agents_rejoin_servers_that_restarted_unnoticed(monkeypatch):
@@ -197,3 +204,181 @@ def test_agents_rejoin_servers_that_restarted_unnoticed(monkeypatch):
     cluster.run(catalogue.GRACE + 5)
 
     assert cluster.ask(Lookup("web")).index == before
+
+
+def test_the_quota_of_an_older_data_directory_is_raised(cluster):
+    leader = cluster.machine(cluster.leader())
+    quota = kv.SetQuota(catalogue.ROOT, max_keys=3)
+    leader.machine.submit(kv.encode_command(quota), cluster.clock(cluster.leader()))
+    cluster.run(1)
+    assert leader.replica.store.quota(catalogue.ROOT) == (3, None)
+
+    cluster.call("n4", "register", "db", "n4:1")
+    cluster.run(2)
+
+    assert cluster.listed("db") == ["n4:1"]
+
+
+def test_a_write_that_a_later_version_overtakes_has_no_effect(cluster):
+    leader = cluster.machine(cluster.leader())
+    agent, store = leader.gossip.events.member("n4"), leader.replica.store
+    request = Register(agent.tags["start"], "web", "n4:1", version=2**52)
+    slow = catalogue.next_command(store, agent, request)
+    later = Register(agent.tags["start"], "web", None, version=2**52 + 1)
+    for command in catalogue.next_command(store, agent, later), slow:
+        leader.machine.submit(kv.encode_command(command), cluster.clock(cluster.leader()))
+        cluster.run(0.5)
+
+    assert sorted(cluster.listed("web")) == ALL[1:]
+
+
+def test_servers_without_a_leader_exchange_no_more_member_lists(cluster):
+    cluster.crash("n2")
+    cluster.crash("n3")
+    membership = cluster.machine("n1").gossip.membership
+    before = membership.stats.push_pulls
+
+    cluster.run(30)
+
+    assert membership.stats.push_pulls - before <= 4  # the periodic ones
+
+
+def test_a_datagram_walks_no_members(cluster, monkeypatch):
+    monkeypatch.setattr(SerfAgent, "members", property(lambda _: pytest.fail("it is O(n)")))
+    for data in encode(Lookup("web")), encode(cluster.machine("n4").registrations["web"]):
+        cluster.machine("n1").receive(data, "n4", cluster.clock("n1"))
+
+
+def test_watchers_share_a_ranking_until_their_service_changes(cluster, monkeypatch):
+    ranked, rank = [], server.Server._rank
+    monkeypatch.setattr(server.Server, "_rank", lambda *args: ranked.append(args) or rank(*args))
+    index = cluster.tell_server("n1", encode(Lookup("web")))[0].index
+    waits = [encode(Lookup("web", near, index)) for near in (None, "n4")] * 10
+    for _ in range(3):
+        cluster.tell_server("n1", *waits)
+        cluster.run(messages.WAIT)
+        assert (len(cluster.replies), len(ranked)) == (20, 2)
+
+    cluster.tell_server("n1", *waits)
+    cluster.call("n4", "register", "web", None)
+    cluster.run(1.5)
+
+    assert ([each.total for each in cluster.replies], len(ranked)) == ([2] * 20, 4)
+
+
+def test_the_rankings_are_limited(cluster, monkeypatch):
+    monkeypatch.setattr(server, "WAITERS_MAX", 5)
+
+    cluster.tell_server("n1", *(encode(Lookup(f"s{number}")) for number in range(30)))
+
+    assert len(cluster.machine("n1")._rankings) == 10
+
+
+def test_rebuilt_servers_do_not_repeat_an_index(cluster):
+    def revision():
+        return cluster.machine("n1").replica.store.index_below(catalogue.prefix("web"))
+
+    before, old_revision = cluster.ask(Lookup("web")), revision()
+    for name in SERVERS:
+        cluster.crash(name)
+    for name in SERVERS:
+        cluster.restart(name, lose_disk=True)
+    cluster.run(15)
+    start = cluster.now
+
+    after = cluster.ask(Lookup("web", index=before.index))
+
+    assert (after.total, revision()) == (3, old_revision)
+    assert after.index != before.index
+    assert cluster.now - start < messages.WAIT
+
+
+def test_the_label_depends_on_the_servers_but_not_on_their_order():
+    def label(**options):
+        return Agent("a", rng=Random(1), now=0.0, **options).gossip.membership.config.label
+
+    assert label(servers=SERVERS) == label(servers=SERVERS[::-1]) != label(servers=AGENTS)
+    assert label() == label(servers=member.DEFAULT_SERVERS)
+
+
+@pytest.mark.parametrize("mistake", ["servers", "key"])
+@pytest.mark.parametrize("service", ["web", None])
+def test_an_agent_with_other_servers_or_another_key_says_why_it_fails(
+    cluster, monkeypatch, mistake, service
+):
+    if mistake == "key":
+        monkeypatch.setattr(member, "SerfAgent", partial(SerfAgent, keyring=Keyring([bytes(16)])))
+    servers = SERVERS if mistake == "key" else ["n1", "n2", "n9"]
+    monkeypatch.setattr(
+        example, "Agent", lambda name, **it: Agent(name, **it | {"servers": servers})
+    )
+    cluster.add("n7")
+    if mistake == "servers":  # To a wrong key, `memberlist` responds with an encrypted error.
+        monkeypatch.setattr(cluster.machine("n7"), "receive", lambda *_: pytest.fail("an answer"))
+    cluster.join("n7", *SERVERS)
+    if service:
+        cluster.call("n7", "register", service, "n7:80")
+
+    cluster.run(10)
+
+    assert cluster.events(str, at="n7") == [f"{service or 'agent'}: {messages.SILENCE}"]
+    assert sorted(cluster.listed("web")) == ALL
+
+
+def test_requests_and_raft_messages_for_another_registry_are_ignored(cluster, monkeypatch):
+    other = {"servers": ("n1", "n8", "n9")}
+    requests = [Lookup("web", **other), Deploy("v2", **other), Register("1", "a", None, **other)]
+    unknown = encode({"type": "New", **other})
+    assert cluster.tell_server("n1", unknown, *map(encode, requests)) == []
+    assert cluster.tell_server("n1", encode(Lookup("web", servers=("n1",))))[0].total == 3
+
+    receiver = cluster.machine("n1")
+    monkeypatch.setattr(receiver.machine, "receive", lambda *_: pytest.fail("it reached Raft"))
+    data = member.RAFT + member.label_of(other["servers"]) + b"a message"
+    receiver.receive(data, "n8", cluster.clock("n1"))
+
+
+def test_servers_say_when_they_are_not_three(cluster, monkeypatch):
+    def make_server(name, **options):
+        return server.Server(
+            name, WalStorage(SimulatedDisk(Random(1)), log_id=bytes(16)), **options
+        )
+
+    cluster.crash("n3")
+    cluster.run(10)
+    cluster.restart("n3")
+    cluster.run(3)
+    monkeypatch.setattr(example, "Agent", make_server)
+    cluster.add("n7")
+    cluster.join("n7", "n1")
+    cluster.run(3)
+
+    few, right, many = (it for it in cluster.events(str, at="n1") if it.startswith("found"))
+    assert few.startswith("found 2 of 3 servers: n1, n2; the others are down or unreachable")
+    assert right == "found 3 of 3 servers: n1, n2, n3"
+    assert many.startswith("found 4 of 3 servers: n1, n2, n3, n7; stop the extra ones")
+
+
+class New(messages.Message):
+    """A message that a user has added."""
+
+
+def test_a_request_of_an_unknown_type_gets_its_reason(cluster, monkeypatch):
+    monkeypatch.setattr(messages, "validate", lambda request: None)
+
+    assert "bad request: Invalid value 'New'" in cluster.ask(New()).reason
+
+
+def test_a_client_reports_a_reply_of_an_unknown_type_and_returns_a_known_one(monkeypatch):
+    def ask():
+        asker = example.Client(["n1"], rng=Random(1))
+        asker.ask(Lookup("web"), 0.0)
+        asker.receive(encode(New(id=decode(asker.poll().data).id)), "n1", 0.0)
+        asker.handle_timeout(client.TIMEOUT)
+        return asker.reply
+
+    assert ask().reason.startswith("n1: cannot decode its reply: Invalid value 'New'")
+
+    monkeypatch.setattr(client, "Reply", messages.Reply | New)
+    monkeypatch.setattr(messages, "_decoder", messages.msgspec.json.Decoder(Lookup | New))
+    assert isinstance(ask(), New)
