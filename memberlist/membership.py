@@ -52,12 +52,12 @@ from memberlist.wire.messages import Dead, PushPull, Suspect
 REFUTATION_ROUNDS = 10
 #: Seconds for which a confirmed name conflict is neither checked nor reported again.
 CONFLICT_QUIET_TIME = 30.0
-#: A received list is not gossiped if it has more new records than this, and also more than
-#: `LIST_RATIO` times as many as the member table; see `Membership.merge`.
+#: A new member does not gossip a received list that has more new records than this, and also more
+#: than `LIST_RATIO` times as many as its member table; see `Membership.merge`.
 LIST_GOSSIPED_MAX = 1000
 LIST_RATIO = 10
-#: Seconds for which a record of such a list is still forwarded if it also arrives by gossip.
-LIST_HELD_TIME = 60.0
+#: Seconds for which a member is new after it has met its first peer, and holds such a list.
+NEW_TIME = 60.0
 
 
 @define
@@ -140,6 +140,7 @@ class Membership:
         self._reaping: dict[str, Timer] = {}
         # The records of a long list that this member has not gossiped, by name; see `merge`.
         self._held: dict[str, Node] = {}
+        self._new_until = core.now + NEW_TIME
 
     @property
     def suspicions(self) -> dict[str, Suspicion]:
@@ -207,6 +208,8 @@ class Membership:
         """
         accepted: list[Node] = []
         emit, refusal, members = self._core.outputs.append, self._refusal, len(self._table)
+        if members == 1:
+            self._new_until = self._core.now + NEW_TIME
         try:
             for node in nodes:
                 if reason := refusal(node, None, members):
@@ -726,10 +729,10 @@ class Membership:
         """Merge a peer's push/pull; return the reason if it is rejected entirely, or else None.
 
         New records are gossiped, so that two clusters that meet learn of each other quickly. But a
-        member that knew few others would spend minutes on telling a large cluster about itself. It
-        holds such a list instead, and forwards only the records that then arrive by gossip, which
-        shows that they are still spreading. If it did not, rumours would die out among the new
-        members of a starting cluster.
+        new member would spend minutes on telling a large cluster about itself. It holds a long list
+        instead, and forwards only the records that then arrive by gossip, which shows that they are
+        still spreading. If it did not, rumours would die out among the new members of a starting
+        cluster. A new member may already know a few peers, from gossip that overtook the list.
 
         Deviation: Go's memberlist gossips every list.
         """
@@ -739,9 +742,10 @@ class Membership:
             self._core.stats.reject("merge-refused")
             self._core.emit(MergeRefused(source, reason))
             return reason
-        is_held = len(news) > max(LIST_GOSSIPED_MAX, LIST_RATIO * len(self._table))
+        is_new = len(self._table) == 1 or self._core.now < self._new_until
+        is_held = is_new and len(news) > max(LIST_GOSSIPED_MAX, LIST_RATIO * len(self._table))
         if is_held:
-            self._core.timers.arm(self._core.now + LIST_HELD_TIME, self._drop_held)
+            self._core.timers.arm(self._core.now + NEW_TIME, self._drop_held)
         newcomers: dict[str, Node] = {}
         for node in news:
             name, alive = node.name, node.state is ALIVE

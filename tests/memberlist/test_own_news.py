@@ -258,6 +258,20 @@ def test_a_list_is_gossiped_unless_it_is_long_and_this_member_knew_few(knows, co
     assert merged(count, knows).dump()["membership_queue"] == queued
 
 
+@pytest.mark.usefixtures("short_lists")
+@pytest.mark.parametrize(("met_at", "queued"), [(None, 0), (41.0, 0), (40.0, 40)])
+def test_a_member_is_new_for_a_minute_after_it_has_met_its_first_peer(met_at, queued):
+    """The other members of a small cluster that joins a large one need the gossip."""
+    a = machine("a", probe_interval=1e6)
+    if met_at is not None:
+        hears(a, alive("b"), now=met_at)
+        tell_all(a, met_at)
+
+    tells(a, accepts(a, now=100.0), push_pull(*map(node, NAMES), join=True), now=100.0)
+
+    assert a.dump()["membership_queue"] == queued
+
+
 def test_a_new_member_does_not_gossip_a_list_of_over_1000():
     assert merged(1001, knows="bc").dump()["membership_queue"] == 0
 
