@@ -83,8 +83,8 @@ def test_no_bytes_make_the_application_with_fields_raise():
 
 def deploy_the_new_field(old="", new=""):
     """Upgrade three servers, with commands and snapshots before and after the activation."""
-    sources = SCRIPT.search(PAGE)[1], SCRIPT.search(SECTIONS["Example: a new field"])[1]
-    classes = "".join(re.search(r"(?ms)^class .*?\n\n\n", each)[0] for each in sources)
+    script = SCRIPT.search(SECTIONS["Example: a new field"])[1]
+    classes = SCRIPT.search(PAGE)[1] + re.search(r"(?ms)^class .*?\n\n\n", script)[0]
     names, servers = run(classes.replace(old, new)), ["n1", "n2", "n3"]
 
     def make(birth):

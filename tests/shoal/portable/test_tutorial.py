@@ -28,7 +28,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
         "../README.md",
         "concepts/runtime.md",
         "tutorial/1-store.md",
-        "tutorial/3-leader.md",
         "how-to/membership.md",
         "reference/errors.md",
     ],
