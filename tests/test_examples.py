@@ -158,6 +158,17 @@ def test_missing_arguments_are_reported(name, tmp_path):
     assert launch(name, tmp_path) != 0
 
 
+@pytest.mark.real_time
+def test_the_cluster_example_has_the_flags_of_its_command():
+    # The check of earlier releases reads the example's flags from its source, so it has a copy.
+    example, command = (
+        subprocess.check_output([sys.executable, *program, "--help"], text=True)
+        for program in ([PROGRAMS["cluster"]], ["-m", "shoal", "cluster"])
+    )
+
+    assert example.split("\noptions:")[1] == command.split("\noptions:")[1]
+
+
 @pytest.fixture
 def checkout(tmp_path):
     """Return an empty Git repository with the project's `.gitignore`."""
