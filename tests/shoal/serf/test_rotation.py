@@ -4,13 +4,15 @@ from random import Random
 
 import pytest
 
-from memberlist import Keyring, MemberFailed, PacketRejected
+from memberlist import Keyring, MemberFailed, Node, PacketRejected
+from memberlist.rosters import Roster
 from memberlist.testing import Cluster
-from serfevents import RotationAdvanced, RotationStopped, Stage
+from serfevents import RotationAdvanced, RotationStopped, Stage, encode_tags
 from serfevents.wire.messages import MessageType
 from shoal import SerfAgent
 
 KEYS = [bytes([number]) * 32 for number in range(3)]
+META = encode_tags({}, 5)
 
 
 def overflow(agent, share):
@@ -34,7 +36,12 @@ def overflow(agent, share):
 )
 def test_a_rotation_finishes_at_the_first_attempt_despite_loss_and_overflow(count):
     def make(birth):
-        options = {"rng": birth.rng, "now": birth.now, "known": birth.known}
+        nonlocal known
+        # With other metadata in the records, every member would first gossip its own.
+        known = known or Roster(
+            Node(it.name, it.address, META, it.versions, 1) for it in birth.known
+        )
+        options = {"rng": birth.rng, "now": birth.now, "known": known}
         keyring = Keyring(KEYS[:1])
         return SerfAgent(birth.name, birth.address, birth.config, keyring=keyring, **options)
 
@@ -43,7 +50,7 @@ def test_a_rotation_finishes_at_the_first_attempt_despite_loss_and_overflow(coun
         if isinstance(event, RotationAdvanced) and event.rotation.stage is Stage.DONE:
             done.append(event.rotation.key)
 
-    done = []
+    done, known = [], None
     # Compression, state exchanges and frequent probes would only cost CPU time.
     config = SerfAgent.CONFIG.changed(compression=False, push_pull_interval=0, probe_interval=10.0)
     cluster = Cluster(
@@ -62,6 +69,8 @@ def test_a_rotation_finishes_at_the_first_attempt_despite_loss_and_overflow(coun
         began = cluster.now
         cluster.call("n1", "rotate_keys", key)
         assert cluster.run_until(lambda key=key: key in done, 200)
-        print(f"{count} members: {cluster.now - began:.0f} s")
+        print(
+            f"{count} members: {cluster.now - began:.0f} s, {cluster.messages} packets", flush=True
+        )
         assert {cluster.machine(name).keys for name in names} == {(key,)}
         overflow(cluster.machine("n1"), 1 / 3)
