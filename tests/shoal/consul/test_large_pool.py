@@ -5,11 +5,13 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from memberlist.wire.codec import encode_alive
 from shoal.consul.agent.gossip import CatalogKeeper
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.state_client import NO_LEADER
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import members
+from shoal.consul.state.reader import Reader
 from tests.support.large_pool import CONFIG, SIZE, Reads, failure, large_pool
 
 pytestmark = pytest.mark.real_time
@@ -84,4 +86,21 @@ def test_a_change_that_finds_no_leader_is_written_later(tmp_path):
             await leader.keeper.look()
             assert leader.writes[SIZE:] == [(members.failed, "m7")]
 
+    asyncio.run(main())
+
+
+def test_a_member_with_a_live_members_id_is_registered_once_that_has_failed(monkeypatch, tmp_path):
+    async def main():
+        async with leading(tmp_path) as leader:
+            pool, node = leader.pool, leader.node
+            await leader.keeper.look()
+            twin = pool.record("twin", 1, {"dc": "dc1", "id": "of-m1"})
+            await pool.tell(node.core.call, node.machine, encode_alive(twin))
+            await leader.keeper.look()
+            assert leader.writes[SIZE:] == []
+            await leader.fail("m1")
+            await leader.keeper.look()
+            assert leader.writes[SIZE:] == [(members.failed, "m1"), (members.alive, "twin")]
+
+    monkeypatch.setattr(Reader, "record", lambda *_: {"Node": "m1"})
     asyncio.run(main())
