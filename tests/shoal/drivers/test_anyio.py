@@ -19,6 +19,8 @@ from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 from tests.support.raft_drivers import NAMES, Disk, Total, alone, idle, value, virtual
 
+pytestmark = pytest.mark.real_time
+
 LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
 QUICK = Config(election_timeout=0.002, heartbeat_interval=0.0005)
 
@@ -347,7 +349,6 @@ async def test_a_worker_counts_a_scope_as_one_cancellation(cluster, is_stopped, 
 
 
 @pytest.mark.slow
-@pytest.mark.real_time
 def test_a_node_finishes_a_job_whose_block_ends_in_a_cancelled_scope(tmp_path):
     async def take(node):
         await node.queue("it").put(b"")

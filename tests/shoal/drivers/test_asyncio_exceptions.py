@@ -12,6 +12,8 @@ from shoal.drivers.asyncio_driver import Driver
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_timer_that_raises_is_reported_and_the_next_one_fires():
     async def main():

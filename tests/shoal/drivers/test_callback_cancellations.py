@@ -9,6 +9,8 @@ from raft import Config, LeaderChanged
 from tests.support import groups_drivers
 from tests.support.raft_drivers import NAMES, alone, run, virtual
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.mark.parametrize("kind", ["server", "host"])
 @virtual

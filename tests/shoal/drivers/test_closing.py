@@ -15,6 +15,8 @@ from shoal.serf.rpc import RpcServer
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 
+pytestmark = pytest.mark.real_time
+
 
 async def driver():
     started = await Driver.start(Toy, lambda _: None)

@@ -109,6 +109,7 @@ async def test_a_move_to_an_unrelated_cluster_is_logged_at_a_limited_rate(cluste
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_misuse_raises():
     with pytest.raises(TypeError, match="`call` must be an async function"):
         RaftClient(NAMES, "http://a")
@@ -203,6 +204,7 @@ async def test_an_attempt_passed_to_submit_is_referred_to_execute(cluster, is_en
     assert "execute`" in str(error)
 
 
+@pytest.mark.real_time
 def test_a_timer_that_is_almost_due_can_be_replaced_on_uvloop():
     """For such a timer, uvloop returns a handle without `when`."""
 

@@ -1,10 +1,13 @@
 """`--uvloop` chooses the event loop of the tests, and of the processes that they start."""
 
 import asyncio
+import os
 import subprocess
 import sys
 
 import pytest
+
+pytestmark = pytest.mark.real_time
 
 PROGRAM = """
 import asyncio
@@ -29,5 +32,10 @@ def test_a_test_runs_on_the_chosen_loop(package, capsys):
 
 
 @pytest.mark.slow
-def test_a_process_runs_on_the_chosen_loop(package):
-    assert subprocess.check_output([sys.executable, "-c", PROGRAM], text=True).startswith(package)
+@pytest.mark.parametrize("own_path", [False, True])
+def test_a_process_runs_on_the_chosen_loop(package, own_path, tmp_path):
+    env = os.environ | {"PYTHONPATH": str(tmp_path)} if own_path else None
+
+    output = subprocess.check_output([sys.executable, "-c", PROGRAM], env=env, text=True)
+
+    assert output.startswith(package)

@@ -1,11 +1,9 @@
-"""Runs tests and the processes that they start on uvloop, and fails those that use asyncio's loop.
-
-A test that sets `PYTHONPATH`, as for an earlier release, chooses its processes' loop itself.
-"""
+"""Runs tests and their processes on uvloop, and fails a test that runs asyncio's own loop."""
 
 import asyncio
 import inspect
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -17,8 +15,17 @@ SIMULATOR = Path(shoal.testing.__file__).parent
 
 
 def pytest_configure():
+    """Many tests replace `PYTHONPATH`, so each process's path is extended when it starts."""
+    start = subprocess.Popen.__init__
+
+    def on_uvloop(process, *arguments, env=None, **options):
+        env = dict(os.environ if env is None else env)
+        folders = env.get("PYTHONPATH"), str(Path(__file__).parent)
+        env["PYTHONPATH"] = os.pathsep.join(filter(None, folders))
+        start(process, *arguments, env=env, **options)
+
+    subprocess.Popen.__init__ = on_uvloop
     install()
-    os.environ["PYTHONPATH"] += os.pathsep + str(Path(__file__).parent)
 
 
 def pytest_collection_modifyitems(config, items):

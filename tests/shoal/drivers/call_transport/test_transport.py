@@ -244,6 +244,7 @@ async def test_bad_early_and_late_bodies_are_dropped(cluster, caplog):
 
 
 @pytest.mark.smoke
+@pytest.mark.real_time
 @pytest.mark.parametrize(("size", "kept"), [(7, 8192), (1 << 20, 32)])
 def test_bodies_from_other_threads_are_bounded_by_size(caplog, size, kept):
     async def main():
