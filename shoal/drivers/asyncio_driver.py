@@ -177,10 +177,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     # --- datagrams: a send error is treated as packet loss, which the protocol tolerates ---------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take over the UDP socket (asyncio calls this)."""
+        """Take over the UDP socket (asyncio calls this), also if `start` has been cancelled.
+
+        uvloop does not close the transport of a cancelled `create_datagram_endpoint`.
+        """
         self._packets = cast("asyncio.DatagramTransport", transport)
-        if self._is_over:  # uvloop does not close the socket of a cancelled start.
-            self._packets.abort()
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
         """Pass a packet to the state machine (asyncio calls this)."""

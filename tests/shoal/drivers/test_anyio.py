@@ -61,6 +61,19 @@ def test_a_shield_ends_after_its_time_or_with_its_block(run):
     assert steps == ["shielded", "left", "shielded"]
 
 
+def test_a_task_outside_all_scopes_needs_no_shield(monkeypatch):
+    async def shielded():
+        with timeouts.shield_from_anyio():
+            return "done"
+
+    async def main():
+        with anyio.CancelScope():
+            monkeypatch.setattr(anyio, "CancelScope", None)
+            return await asyncio.create_task(shielded())
+
+    assert asyncio.run(main()) == "done"
+
+
 def test_asyncios_timeout_passes_a_shield():
     async def main():
         async with timeouts.timeout(0):

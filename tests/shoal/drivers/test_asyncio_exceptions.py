@@ -116,7 +116,7 @@ def test_a_write_to_a_connection_that_was_just_reset_reports_nothing(run):
             with socket.create_connection(driver.address) as peer:
                 peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 assert (await events.get()).what == "accepted"
-            driver.call(driver.machine.tell, [SendStream(1, b"x", True)])
+            driver.call(driver.machine.tell, [SendStream(1, bytes(1 << 20), True)])
             assert (await events.get()).what == "closed"
         await driver.close()
         return reports
