@@ -384,7 +384,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         if writer is None or writer.is_closing():
             return  # the connection was lost, and `stream_closed` will follow
         writer.write(data)
-        if eof and not writer.is_closing():  # uvloop raises if the write has closed the socket
+        if eof:
             with suppress(OSError):  # the peer has reset the connection
                 writer.write_eof()
 
