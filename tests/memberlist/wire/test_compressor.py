@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 
 from memberlist.wire import compressor, lzw
 from memberlist.wire.compressor import Compressor
-from tests.memberlist.wire.test_lzw import without_repetition
 from tests.support.released_packages import released
 
 
@@ -43,7 +42,8 @@ def check(data, parts):
 
 @pytest.mark.parametrize("size", [0, 1, 2, 3, 254, 255, 256, 767, 1791, 3837, 3838, 3839])
 def test_a_block_may_end_at_any_width_of_the_codes(size):
-    text = without_repetition(size)
+    # No pair of neighbours is repeated, so each byte takes one code.
+    text = b"".join(bytes((low, high)) for low in range(10) for high in range(low + 1, 256))[:size]
 
     check(lzw.join_blocks(lzw.compress_blocks(text) * 2), [text, text])
 
