@@ -1,5 +1,14 @@
 """`shoal agent`: a Serf agent that accepts most of Serf's flags, and works with Serf's CLI."""
 
-from shoal.serf.process import main
+from collections.abc import Sequence
+
+from shoal.process.garbage import collect_less_often
+from shoal.serf import process
 
 __all__ = ["main"]
+
+
+def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
+    """Run the agent, and return the exit code."""
+    collect_less_often()
+    return process.main(arguments, program)

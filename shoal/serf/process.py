@@ -14,7 +14,6 @@ from memberlist import MemberlistError
 from serfevents import SerfEventsError
 from shoal.errors import CannotStart
 from shoal.platforms import SIGHUP, add_signal_handler, run_server, signals
-from shoal.process.garbage import collect_less_often
 from shoal.serf.commands import Commands, list_errors
 from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
@@ -218,7 +217,6 @@ async def start(arguments: Sequence[str]) -> int:
 
 def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
     """Run the `shoal agent` command in a new event loop; return the exit code."""
-    collect_less_often()
     try:
         return run_server(start(sys.argv[1:] if arguments is None else arguments))
     except HelpWanted:
