@@ -455,9 +455,9 @@ class Member(PublicObject):
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
         exclusion, because processes with different member lists can compute different owners.
 
-        The ring has 256 points for each member. With 10,000 members, the first look-up takes over
-        10 seconds and 280 MiB, and each join or leave causes another pause. In a large pool, use
-        `tags` to select fewer members.
+        The ring has 256 points for each member. With 10,000 members, the first look-up takes
+        over 280 MiB, and can take over 10 seconds. Each join or leave causes another pause. In a
+        large pool, use `tags` to select fewer members.
 
         Example:
             ```python
