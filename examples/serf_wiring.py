@@ -88,7 +88,7 @@ class Member:
         match effect:
             case se.Broadcast(number, payload, _, key):
                 try:
-                    ours = self.layer.broadcast(payload, now, key=key, priority=effect.priority)
+                    ours = self.layer.broadcast(payload, now, key=key, priority=effect.rank)
                     self.broadcasts[ours] = number
                 except ml.MemberlistError:  # Flow control and `leave` wait for every broadcast.
                     self.serf.broadcast_finished(number, now)

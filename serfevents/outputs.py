@@ -38,7 +38,7 @@ class Broadcast:
         number: The argument for `broadcast_finished`; unique within this state machine.
         payload: The encoded message.
         kind: The kind of message.
-        key: The replacement key. A later broadcast with the same key and priority supersedes this
+        key: The replacement key. A later broadcast with the same key and rank supersedes this
             broadcast. None means that the broadcast is never superseded.
         is_forwarded: Whether another member started the broadcast.
     """
@@ -50,18 +50,23 @@ class Broadcast:
     is_forwarded: bool = False
 
     @property
-    def priority(self) -> int:
-        """The gossip priority, 0 to 5; a broadcast with a higher number is sent first.
+    def rank(self) -> int:
+        """The `priority` to pass to `Memberlist.broadcast`, 0 to 5; a higher one is sent first.
 
         This member's own intents, queries and user events come first, in that order. Then come the
         queries, user events and intents that it forwards. A rolling restart of a large cluster
         queues minutes of forwarded intents, and state exchanges repair those that arrive late.
         """
-        return (_FORWARDED_PRIORITIES if self.is_forwarded else _OWN_PRIORITIES)[self.kind]
+        return _FORWARDED_RANKS[self.kind] if self.is_forwarded else 3 + self.priority
+
+    @property
+    def priority(self) -> int:
+        """Serf's order: 0 for user events, 1 for queries, and 2 for intents. Prefer `rank`."""
+        return _PRIORITIES[self.kind]
 
 
-_OWN_PRIORITIES = {Kind.INTENT: 5, Kind.QUERY: 4, Kind.EVENT: 3}
-_FORWARDED_PRIORITIES = {Kind.QUERY: 2, Kind.EVENT: 1, Kind.INTENT: 0}
+_PRIORITIES = {Kind.EVENT: 0, Kind.QUERY: 1, Kind.INTENT: 2}
+_FORWARDED_RANKS = {Kind.INTENT: 0, Kind.EVENT: 1, Kind.QUERY: 2}
 
 
 @frozen

@@ -90,4 +90,4 @@ class GossipQueue:
 
 def _order(entry: tuple[Broadcast, int]) -> tuple[int, int, int]:
     broadcast, transmits = entry
-    return -broadcast.priority, transmits, -broadcast.number
+    return -broadcast.rank, transmits, -broadcast.number

@@ -277,7 +277,7 @@ class Routing:
         membership, now = self.membership, self._now
         match output:
             case Broadcast(number, payload, _, key):
-                self._broadcast(number, payload, key, output.priority)
+                self._broadcast(number, payload, key, output.rank)
             case SendReply(to, _, payload):
                 try:
                     membership.message(to, payload, now)

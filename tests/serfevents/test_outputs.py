@@ -39,7 +39,8 @@ def test_own_broadcasts_go_first_and_forwarded_intents_last() -> None:
         Broadcast(1, b"", kind, is_forwarded=True) for kind in (Kind.QUERY, Kind.EVENT, Kind.INTENT)
     ]
 
-    assert [each.priority for each in own + forwarded] == [5, 4, 3, 2, 1, 0]
+    assert [each.rank for each in own + forwarded] == [5, 4, 3, 2, 1, 0]
+    assert [each.priority for each in own + forwarded] == [2, 1, 0, 1, 0, 2]
 
 
 def test_changes_are_named_as_handlers_know_them() -> None:
