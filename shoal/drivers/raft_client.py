@@ -51,11 +51,11 @@ class RaftClient:
         servers: The names to pass to `call`: those of the servers, or any one name for a load
             balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
-            returns the result. It must not retry. It needs no timeout, because the client cancels
-            a call whose command has timed out. An exception counts as a lost reply, unless it shows
-            that nothing was sent. Such are the failure of httpx or aiohttp to connect, if no
-            redirect, retry, middleware or custom transport may have sent the request before; and,
-            with other clients, a `ConnectionRefusedError` or an exception raised from one.
+            returns the result. It must make only that request, and not retry it. It needs no
+            timeout, because the client cancels a call whose command has timed out. An exception
+            counts as a lost reply, unless it shows that nothing was sent. httpx and aiohttp show
+            that by failing to connect, if no redirect, retry, hook, middleware or custom transport
+            is involved. Other clients must raise `ConnectionRefusedError`, or raise from one.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
         batch: Whether commands that are submitted in one turn of the loop share a call. That raises

@@ -15,17 +15,18 @@ from typing import Final
 
 #: The limit also ends a cycle of causes.
 _CAUSES_MAX: Final = 8
+#: The variable that aiohttp clears when it repeats a request.
+_MAY_RETRY: Final = "retry_persistent_connection"
 
 
 def is_unsent(error: BaseException) -> bool:
     """Return whether `error`, or the exception that it wraps, shows that nothing was sent."""
     for depth in range(_CAUSES_MAX):
         frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-        packages = set(map(_package, frames))
-        if "httpx" in packages:
-            return _is_unsent_by_httpx(error, frames)
-        if "aiohttp" in packages:
-            return _is_unsent_by_aiohttp(error, frames)
+        if inner := list(dropwhile(lambda frame: _package(frame) not in _RULES, frames)):
+            # A hook, middleware or custom transport may have retried, or made a request of its own.
+            library, *others = dict.fromkeys(map(_package, inner))
+            return {*others} <= {"contextlib"} and _RULES[library](error, inner)
         if isinstance(error, ConnectionRefusedError):
             return depth <= 1  # Further down, it may be the last of another library's retries.
         if error.__cause__ is None:
@@ -36,11 +37,9 @@ def is_unsent(error: BaseException) -> bool:
 
 def _is_unsent_by_httpx(error: BaseException, frames: list[FrameType]) -> bool:
     """`history` has the responses to redirects and to authentication. `retries` only reconnects."""
-    inner = list(dropwhile(lambda frame: _package(frame) != "httpx", frames))
-    histories = [frame.f_locals["history"] for frame in inner if "history" in frame.f_locals]
+    histories = [frame.f_locals["history"] for frame in frames if "history" in frame.f_locals]
     return (
         isinstance(error, sys.modules["httpx"].ConnectError)
-        and {*map(_package, inner)} <= {"httpx", "contextlib"}  # A custom transport may retry.
         and bool(histories)
         and not any(histories)
     )
@@ -48,15 +47,20 @@ def _is_unsent_by_httpx(error: BaseException, frames: list[FrameType]) -> bool:
 
 def _is_unsent_by_aiohttp(error: BaseException, frames: list[FrameType]) -> bool:
     """After a lost connection, aiohttp repeats a request once if its method is idempotent."""
-    requests = [frame.f_locals for frame in frames if _package(frame) == "aiohttp"]
-    return isinstance(error, sys.modules["aiohttp"].ClientConnectorError) and any(
-        request.get("history") == []
-        and (
-            request.get("method") in ("POST", "PATCH") or request.get("retry_persistent_connection")
-        )
+    requests = [frame.f_locals for frame in set(frames) if "history" in frame.f_locals]
+    if len(requests) != 1:  # Python 3.11 can omit the frames of a hook between two requests.
+        return False
+    [request] = requests
+    is_first = request.get("method") in ("POST", "PATCH") or request.get(_MAY_RETRY)
+    return (
+        isinstance(error, sys.modules["aiohttp"].ClientConnectorError)
+        and request["history"] == []
+        and bool(is_first)
         and not (request.get("middlewares") or getattr(request.get("self"), "_middlewares", ()))
-        for request in requests
     )
+
+
+_RULES: Final = {"httpx": _is_unsent_by_httpx, "aiohttp": _is_unsent_by_aiohttp}
 
 
 def _package(frame: FrameType) -> str:

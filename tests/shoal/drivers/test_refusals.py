@@ -166,6 +166,41 @@ def test_a_refusal_after_a_plugins_retry_proves_nothing(library):
     assert (requests, is_unsent(error)) == (1, False)
 
 
+async def traced_by(peers, hook):
+    tracing = aiohttp.TraceConfig()
+    tracing.on_request_end.append(hook)
+    tracing.on_request_exception.append(hook)
+    return await peers.aiohttp(trace_configs=[tracing])
+
+
+async def checked_by(peers, hook):
+    return await peers.aiohttp(raise_for_status=hook)
+
+
+async def hooked_by(peers, hook):
+    return await peers.httpx(event_hooks={"response": [hook]})
+
+
+@libraries
+@pytest.mark.parametrize(
+    ("client", "response"),
+    [(traced_by, OK), (traced_by, b""), (checked_by, OK), (hooked_by, OK)],
+    ids=["trace", "trace-of-a-failure", "raise_for_status", "event-hook"],
+)
+def test_the_refusal_of_a_hooks_own_request_proves_nothing(client, response, library):
+    async def main():
+        async def report(*_):
+            await hooks_request(peers.closed)
+
+        async with Peers() as peers:
+            hooks_request, request = await library(peers), await client(peers, report)
+            return await error_of(request(await peers.serve(response))), peers.requests
+
+    error, requests = asyncio.run(main())
+    assert isinstance(error, httpx.ConnectError | aiohttp.ClientConnectorError)
+    assert (requests, is_unsent(error)) == (1, False)
+
+
 def test_the_connection_attempts_of_httpxs_retries_are_unsent():
     async def main():
         async with Peers() as peers:
