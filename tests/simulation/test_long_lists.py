@@ -17,18 +17,20 @@ def _short_lists(monkeypatch):
     monkeypatch.setattr(membership, "LIST_GOSSIPED_MAX", 32)
 
 
-@pytest.mark.parametrize(("size", "seconds"), [(100, 3.0), (300, 12.0)])
+@pytest.mark.parametrize(("size", "seconds"), [(100, 3.0), (300, 4.3)])
 def test_a_cold_start(size, seconds):
     pool = Pool(1, *[1] * size)
     first, *others = pool.names
 
-    for name in others:
+    for number, name in enumerate(others, 1):
         pool.join(name, first)
+        if number % 100 == 0:  # The seed would refuse more than `streams_max` joins at once.
+            pool.run(0.02)
 
-    assert pool.time_to_learn(size * size - len(pool.known)) < seconds
+    assert pool.time_until(lambda: len(pool.known) >= 0.99 * size * size) < seconds
 
 
-@pytest.mark.parametrize(("size", "seconds"), [(100, 3.5), (300, 12.0)])
+@pytest.mark.parametrize(("size", "seconds"), [(100, 3.3), (300, 9.6)])
 def test_halves_that_join(size, seconds):
     pool = Pool(1, size // 2, size // 2)
     pool.run(1)
