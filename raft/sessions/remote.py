@@ -383,8 +383,8 @@ class RemoteClient(NoShallowCopy):
         if command is not None:
             command.unresolved.add(number)
             timeout = command.deadline - self._now
-        if is_copy:  # A driver that blocks in each call waits this long for a silent rival.
-            timeout = min(timeout, self._reply_timeout / 2)
+            if is_copy and command.redirects:  # A blocking driver may wait for a silent rival.
+                timeout = min(timeout, self._reply_timeout / 2)
         attempt = Attempt(server, data, timeout, number, command, is_retry, self._now, is_copy)
         self._outputs.append(attempt)
         return attempt
@@ -515,8 +515,9 @@ class RemoteClient(NoShallowCopy):
         if not attempt._is_copy:  # noqa: SLF001
             self._measure(round_trip)
             self._redirects.on_result(number, attempt.data, round_trip)
-            # Behind a silent server's calls, a late result has only waited for a connection.
-            self._adapt_timer(round_trip, is_late=number not in self._in_flight and not is_wary)
+            # With one name, a late result may only have waited behind a silent server's calls.
+            was_blocked = is_wary and len(self._servers) == 1
+            self._adapt_timer(round_trip, is_late=number not in self._in_flight and not was_blocked)
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
                 if self._in_flight and number <= self._overdue:  # Retries queue behind it.

@@ -116,6 +116,16 @@ def test_a_result_that_has_waited_behind_abandoned_calls_does_not_lengthen_the_t
     assert client.next_timeout() == 2.5
 
 
+def test_a_late_result_lengthens_the_timer_of_a_client_that_has_left_for_another_pool():
+    client, (_, second, third) = started(b"1", b"2", b"3")
+    answer(client, second, b"", 0.1)
+    wait(client)
+
+    answer(client, third, b"", 1.5)
+
+    assert (wait(client)[0], client.next_timeout()) == (2.0, 6.5)
+
+
 def test_a_call_that_outlasts_an_election_does_not_save_those_at_the_frozen_leader():
     client, (oldest, frozen, newest) = started(b"1", b"2", b"3", servers=["balancer"])
     wait(client)
@@ -329,6 +339,12 @@ def test_a_blocking_driver_leaves_a_server_that_redirects_it(steps):
     (driver := BlockingDriver(slow=True)).run(steps, 1)
 
     assert driver.slow not in driver.called[-15:]
+
+
+def test_a_copy_without_a_redirect_keeps_its_connection():
+    _, original, copy = racing()
+
+    assert copy.timeout == pytest.approx(original.timeout, abs=0.01)
 
 
 def test_a_silent_rival_blocks_a_driver_only_while_it_could_win():
