@@ -48,14 +48,11 @@ def _is_unsent_by_httpx(error: BaseException, frames: list[FrameType]) -> bool:
 def _is_unsent_by_aiohttp(error: BaseException, frames: list[FrameType]) -> bool:
     """After a lost connection, aiohttp repeats a request once if its method is idempotent."""
     requests = [frame.f_locals for frame in set(frames) if "history" in frame.f_locals]
-    if len(requests) != 1:  # Python 3.11 can omit the frames of a hook between two requests.
-        return False
-    [request] = requests
-    is_first = request.get("method") in ("POST", "PATCH") or request.get(_MAY_RETRY)
     return (
         isinstance(error, sys.modules["aiohttp"].ClientConnectorError)
-        and request["history"] == []
-        and bool(is_first)
+        and len(requests) == 1  # Python 3.11 can omit the frames of a hook between two requests.
+        and (request := requests[0])["history"] == []
+        and bool(request.get("method") in ("POST", "PATCH") or request.get(_MAY_RETRY))
         and not (request.get("middlewares") or getattr(request.get("self"), "_middlewares", ()))
     )
 
