@@ -5,6 +5,9 @@ keyring itself is managed by the driver, which is the code that calls `SerfEvent
 enabled, a valid install, use or remove query produces a `ChangeKeyring` output. The response is
 sent after the driver has handled that output and called `keyring_changed`.
 
+Deviation: Serf applies key changes in the order of their arrival. A delayed query of one rotation
+could then undo a step of the next, and lock the member out. Here such a query is refused.
+
 Source: serf/keymanager.go, serf/internal_query.go.
 """
 
@@ -14,6 +17,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 from typing import Final
 
 from serfevents.core import Core
@@ -55,6 +59,10 @@ _RETRY_INTERVALS: Final = 5
 #: socket's default buffer, which holds about 200 packets on Linux.
 BATCH_MAX: Final = 64
 
+#: The number of distinct key changes whose Lamport times a member remembers. A rotation has three.
+CHANGES_REMEMBERED: Final = 64
+
+SUPERSEDED: Final = "The change would undo one with a later Lamport time"
 NO_KEYRING: Final = "No keyring to modify (encryption not enabled)"
 EMPTY_KEYRING: Final = "Keyring is empty (encryption not enabled)"
 
@@ -70,7 +78,7 @@ class Keys:
             a function if encryption is disabled.
     """
 
-    __slots__ = ("_changes", "_core", "_incoming", "_supply")
+    __slots__ = ("_changes", "_core", "_incoming", "_ltimes", "_supply")
 
     def __init__(
         self, core: Core, incoming: IncomingQueries, supply: Callable[[], Sequence[bytes]] | None
@@ -81,6 +89,9 @@ class Keys:
         # Maps the number of each pending `ChangeKeyring` to the number of the query that requested
         # the change, oldest first.
         self._changes: OrderedDict[int, int] = OrderedDict()
+        # The latest Lamport time of each recent change, oldest first. A digest stands for the key,
+        # which should not outlive its removal.
+        self._ltimes: dict[tuple[KeyChange, bytes], int] = {}
         incoming.internal[LIST_KEYS] = self._list
         for change in KeyChange:
             incoming.internal[change.value] = self._change
@@ -104,11 +115,29 @@ class Keys:
             self._respond(number, KeyResponse(result=False, message=NO_KEYRING))
             return
         change = KeyChange(query.name.removeprefix(INTERNAL_PREFIX))
+        if not self._admit(change, sha256(key).digest(), query.ltime):
+            self._respond(number, KeyResponse(result=False, message=SUPERSEDED))
+            return
         asked = core.next_number()
         self._changes[asked] = number
         if len(self._changes) > core.config.pending_queries_max:
             self._changes.popitem(last=False)
         core.emit(ChangeKeyring(asked, change, key))
+
+    def _admit(self, change: KeyChange, digest: bytes, ltime: int) -> bool:
+        """Record a change and return True, unless it would undo one with a later Lamport time."""
+        ltimes = self._ltimes
+        for (other, other_digest), other_ltime in ltimes.items():
+            if other_digest == digest:
+                conflicts = (change is KeyChange.REMOVE) != (other is KeyChange.REMOVE)
+            else:
+                conflicts = change is other is KeyChange.USE
+            if conflicts and other_ltime > ltime:
+                return False
+        ltimes[change, digest] = max(ltime, ltimes.pop((change, digest), 0))
+        if len(ltimes) > CHANGES_REMEMBERED:
+            del ltimes[next(iter(ltimes))]
+        return True
 
     def changed(self, number: int, error: str) -> None:
         """Send the result of a keyring change to the member that requested the change.

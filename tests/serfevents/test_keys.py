@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pytest
 
 from serfevents import ChangeKeyring, KeyChange, KeysAnswered, SerfEvents
-from serfevents.keys import EMPTY_KEYRING, NO_KEYRING
+from serfevents.keys import CHANGES_REMEMBERED, EMPTY_KEYRING, NO_KEYRING, SUPERSEDED
 from serfevents.keytext import encode_key
 from serfevents.wire.codec import (
     decode_key_request,
@@ -84,6 +84,52 @@ def test_a_change_that_failed_is_answered_with_the_reason() -> None:
     a.keyring_changed(99, 0.1)
 
     assert answers(a) == [KeyResponse(result=False, message="requested key is not in the keyring")]
+
+
+def is_applied(made: SerfEvents, name: str, key: bytes, ltime: int) -> bool:
+    """Deliver a key change; return whether it reaches the keyring instead of being refused."""
+    hears(made, query(f"_serf_{name}-key", ltime, payload=encode_key_request(KeyRequest(key))))
+    outputs = drain(made)
+    refusals = [decode_key_response(out.message.payload) for out in only(outputs, Sent)]
+    applied = bool(only(outputs, ChangeKeyring))
+    assert refusals == ([] if applied else [KeyResponse(result=False, message=SUPERSEDED)])
+    return applied
+
+
+@pytest.mark.parametrize(
+    ("delayed", "later", "key", "undoes"),
+    [
+        ("use", "use", NEW, True),
+        ("remove", "install", OLD, True),
+        ("remove", "use", OLD, True),
+        ("install", "remove", OLD, True),
+        ("use", "use", OLD, False),
+        ("install", "use", OLD, False),
+        ("install", "install", NEW, False),
+        ("remove", "remove", OLD, False),
+        ("remove", "use", NEW, False),
+        ("use", "install", NEW, False),
+    ],
+)
+def test_a_delayed_change_does_not_undo_a_later_one(delayed, later, key, undoes) -> None:
+    a = keyed()
+    assert is_applied(a, later, key, 5)
+    assert is_applied(a, later, key, 2)
+
+    assert is_applied(a, delayed, OLD, 4) is not undoes
+    assert is_applied(a, delayed, OLD, 6)
+
+
+def test_only_the_latest_changes_are_remembered() -> None:
+    a = keyed()
+    assert is_applied(a, "use", NEW, 5)
+    for number in range(1, CHANGES_REMEMBERED):
+        assert is_applied(a, "install", bytes([number]) * 16, 5 + number)
+    assert not is_applied(a, "use", OLD, 3)
+
+    assert is_applied(a, "install", bytes(16), 100)
+
+    assert is_applied(a, "use", OLD, 4)
 
 
 def test_a_report_after_the_deadline_is_rejected() -> None:
