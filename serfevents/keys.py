@@ -24,11 +24,12 @@ from serfevents.core import Core
 from serfevents.errors import DecodeError, QueueFull
 from serfevents.incoming_queries import IncomingQueries
 from serfevents.keytext import encode_key
-from serfevents.member_table import MemberTable, is_active
+from serfevents.member_table import MemberTable
 from serfevents.outputs import ChangeKeyring, KeyChange, KeysAnswered, QueryFinished
 from serfevents.queries import INTERNAL_PREFIX, Collector, Queries
 from serfevents.records import Address
 from serfevents.stats import count_name
+from serfevents.status import FAILED, LEFT
 from serfevents.timers import Timer
 from serfevents.wire.codec import (
     decode_key_request,
@@ -267,8 +268,10 @@ class _RetriedOperation(_Operation):
     lose others. A retry is a new query, because a member ignores a copy of the old one. Each stays
     open for the default timeout, so a slow member's response counts although it was asked again.
 
-    The operation ends when all members have responded, when one of them has reported an error,
-    failed or left, or after `RETRIES` retries.
+    A large cluster's members also change all the time, so those that join meanwhile are asked too,
+    and those that leave are not waited for. The operation succeeds at a moment when every alive or
+    leaving member has responded. It fails when a member has reported an error, when a silent one
+    has failed, or after `RETRIES` retries.
     """
 
     def __init__(
@@ -308,6 +311,9 @@ class _RetriedOperation(_Operation):
             self._timer = self._core.timers.arm(self._core.now, self._ask_batch)
 
     def _is_decided(self) -> bool:
+        if not self._silent:  # Only the members that have joined meanwhile remain to be asked.
+            names = (entry.member.name for entry in self._table.active)
+            self._silent = {name: None for name in names if name not in self._responders}
         return bool(self._errors) or not self._silent
 
     def _ask_batch(self, _: object) -> None:
@@ -316,7 +322,7 @@ class _RetriedOperation(_Operation):
             self._unasked = list(self._silent)
             self._retries += 1
         batch = self._next_batch() if self._retries <= RETRIES else None
-        if batch is None:
+        if batch is None or self._is_decided():
             self._end()
             return
         pause = core.config.gossip_interval * (1 if self._unasked else _RETRY_INTERVALS)
@@ -326,18 +332,22 @@ class _RetriedOperation(_Operation):
                 self._ask(to=batch, broadcast=False, collector=self)
 
     def _next_batch(self) -> dict[str, Address] | None:
-        """Return the next members to ask, or None if one of them has failed or left."""
+        """Return the next members to ask, or None if one of them has failed."""
         batch: dict[str, Address] = {}
         size = min(BATCH_MAX, self._core.config.direct_query_max)
         while self._unasked and len(batch) < size:
             if (name := self._unasked.pop()) in self._silent:
                 entry = self._table.get(name)
-                if entry is None or not is_active(entry):
+                if entry is None or entry.status is LEFT:
+                    del self._silent[name]
+                elif entry.status is FAILED:
                     return None
-                batch[name] = entry.member.address
+                else:
+                    batch[name] = entry.member.address
         return batch
 
     def _end(self) -> None:
         self._has_ended = True
         self._core.timers.cancel(self._timer)
+        self._members = len(self._responders) + len(self._silent)
         self._then(self._result(self._number), self._responders)

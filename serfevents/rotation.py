@@ -128,8 +128,8 @@ class KeyRotation:
     def _unverified(self, rotation: Rotation) -> str:
         """Return a reason to stop if the next step could lock a member out; otherwise "".
 
-        Such a step uses the new key or removes an old one. Members are compared by name, because a
-        count would let one that has responded and left stand in for one that has joined.
+        Such a step uses the new key or removes an old one. Every live member has responded to a
+        verification at its end, but one that joins later may encrypt with a second old key.
         """
         if rotation.stage in _VERIFICATIONS:
             if failed := sorted(self._table.failed):

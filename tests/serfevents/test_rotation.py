@@ -214,15 +214,18 @@ def verifying() -> tuple[SerfEvents, Told]:
     return a, told
 
 
-def test_a_member_that_joins_during_the_verification_stops_the_rotation() -> None:
+def test_a_member_that_joins_without_the_new_key_stops_the_rotation() -> None:
     a, told = verifying()
     joins(a, "c")
 
     keys = KeyResponse(result=True, keys=(encode_key(OLD), encode_key(NEW)))
     hears(a, answer(told.message, "b", encode_key_response(keys)))
 
-    (stopped,) = only(drain(a), RotationStopped)
-    assert "a member joined" in stopped.reason
+    (sent,) = only(wait(a, 0.0), Sent, Told)
+    hears(a, answer(sent.message, "c", encode_key_response(evolve(keys, keys=keys.keys[:1]))))
+
+    (stopped,) = drain(a)
+    assert stopped.reason == "only 2/3 members report the new key as installed"
 
 
 DONE = KeyResponse(result=True)
@@ -263,7 +266,7 @@ def test_an_old_key_is_not_removed_if_a_member_has_failed_and_another_has_joined
     respond(a, asked, "c")
     a.member_failed("c", 0.0)
     joins(a, "d")
-    respond(a, asked, "b")
+    respond(a, asked, "db")
 
     respond(a, only(drain(a), Told)[0].message, "bd")
 
@@ -410,8 +413,9 @@ def test_a_member_that_responded_and_left_does_not_stand_in_for_one_that_joined(
 
     respond(a, asked, "b")
 
-    (stopped,) = only(drain(a), RotationStopped, Told)
-    assert "a member joined" in stopped.reason
+    *sent, stopped = only(wait(a, 100.0), Sent, RotationStopped, Told)
+    assert {each.to for each in sent} == {"d"}
+    assert stopped.reason == "3/4 nodes reported success"
 
 
 def test_a_second_old_key_is_not_removed_after_a_member_has_joined() -> None:
@@ -426,14 +430,33 @@ def test_a_second_old_key_is_not_removed_after_a_member_has_joined() -> None:
     assert "a member joined" in stopped.reason
 
 
-@pytest.mark.parametrize("stage", [Stage.INSTALL, Stage.REMOVE])
-def test_a_join_does_not_stop_a_stage_that_is_followed_by_a_verification(stage: Stage) -> None:
+@pytest.mark.parametrize("stage", [stage for stage in Stage if stage is not Stage.DONE])
+def test_a_stage_also_asks_the_members_that_join_meanwhile(stage: Stage) -> None:
     a, asked = reaching(stage)
     joins(a, "d")
+    joins(a, "e")
+    respond(a, asked, "dbc")  # Only `d` has received the broadcast.
 
-    respond(a, asked, "bc")
+    (sent,) = only(wait(a, 0.0), Sent, RotationAdvanced, RotationStopped)
+    assert (sent.to, sent.message.name) == ("e", asked.name)
+    respond(a, sent.message, "e")
 
     assert len(only(drain(a), RotationAdvanced)) == 1
+
+
+@pytest.mark.parametrize("is_reaped", [False, True])
+def test_a_stage_does_not_wait_for_a_member_that_has_left(is_reaped: bool) -> None:
+    changes = {"reap_interval": 0.1, "tombstone_timeout": 0} if is_reaped else {}
+    a, asked = reaching(Stage.VERIFY_USED, **changes)
+    now = asked.timeout
+    again = wait(a, now)[0].message
+
+    a.member_left("b", now)
+    respond(a, again, "c", now)
+
+    (advanced,) = only(wait(a, now + 1.5), Sent, RotationStopped, RotationAdvanced)
+    assert advanced.rotation.stage is Stage.REMOVE
+    assert (a.member("b") is None) is is_reaped
 
 
 # --- silent members --------------------------------------------------------------------------
@@ -480,16 +503,14 @@ def test_a_member_that_stays_silent_stops_the_rotation_and_keeps_its_old_key() -
     a.check_invariants()
 
 
-@pytest.mark.parametrize("end", ["failed", "reaped", "shutdown"])
+@pytest.mark.parametrize("end", ["failed", "shutdown"])
 def test_the_retries_end_when_the_stage_cannot_succeed(end: str) -> None:
-    a, asked = reaching(Stage.USE, reap_interval=0.1, tombstone_timeout=0)
+    a, asked = reaching(Stage.USE)
     now = asked.timeout
     again = wait(a, now)[0].message
 
     if end == "shutdown":
         a.shutdown(now)
-    elif end == "reaped":
-        a.member_left("b", now)
     else:
         a.member_failed("b", now)
     respond(a, again, "c", now)
