@@ -223,9 +223,10 @@ class SerfAgent(Routing):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The members whose status is `ALIVE`, normally including this member. O(n).
+        """The members whose status is `ALIVE`, normally including this member.
 
-        `events.members` also lists the members whose status is not `ALIVE`.
+        The same tuple is returned until a member changes. `events.members` also lists the members
+        whose status is not `ALIVE`.
         """
         return self.events.alive_members
 

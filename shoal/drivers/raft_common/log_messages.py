@@ -36,7 +36,7 @@ _REPEAT_INTERVAL: Final = 60.0
 class SendFailed:
     """An event: `send` raised an error that counts as a lost message."""
 
-    def __init__(self, to: str, error: Exception) -> None:
+    def __init__(self, to: str, error: BaseException) -> None:
         self.to, self.error = to, error
 
 
@@ -72,7 +72,7 @@ class ServerLog:
             self.write(*found)
 
     def recurring(
-        self, key: object, warning: str, now: float, error: Exception | None = None
+        self, key: object, warning: str, now: float, error: BaseException | None = None
     ) -> None:
         """Log a warning, unless one with the same key was logged recently."""
         if self._quiet_until.get(key, now) <= now:
