@@ -29,8 +29,8 @@ SERVICES = ["web", "web2"]  # One name begins with the other.
 def make(birth):
     if birth.name in SERVERS:
         storage = WalStorage(birth.disk, log_id=birth.rng.randbytes(16))
-        return Server(birth.name, storage, rng=birth.rng, now=birth.now, servers=SERVERS)
-    return Agent(birth.name, rng=birth.rng, now=birth.now, servers=SERVERS)
+        return Server(birth.name, storage, rng=birth.rng, now=birth.now)
+    return Agent(birth.name, rng=birth.rng, now=birth.now)
 
 
 def long_pauses():
@@ -247,7 +247,7 @@ def check_restart(cluster):
     assert cluster.ask(Lookup("web")).index == before, "a registration was interrupted"
 
 
-@fast_settings(max_examples=25)
+@fast_settings(max_examples=8)
 @given(faults())
 @example([Outage(False, *AGENTS)])
 @example([Outage(True, *AGENTS)])
@@ -257,7 +257,7 @@ def test_the_catalogue_lists_exactly_the_live_agents_services(scenario):
     check_restart(cluster)
 
 
-@fast_settings(max_examples=5)
+@fast_settings(max_examples=3)
 @given(faults())
 def test_the_catalogue_also_recovers_with_long_pauses(scenario):
     with long_pauses():

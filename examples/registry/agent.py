@@ -1,6 +1,5 @@
 """An agent keeps the services of its host registered."""
 
-from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from random import Random
@@ -17,8 +16,8 @@ RETRY_PAUSE = 3.0  # the longest average pause, in seconds, while a change is un
 class Agent(Member):
     """A member that tells the servers what should be listed. It stores nothing on disk."""
 
-    def __init__(self, name: str, *, rng: Random, now: float, servers: Sequence[str] = ()) -> None:
-        super().__init__(name, rng=rng, now=now, servers=servers)
+    def __init__(self, name: str, *, rng: Random, now: float) -> None:
+        super().__init__(name, rng=rng, now=now)
         self.registrations: dict[str, Register] = {}  # by service
         self._rng, self._ids = rng, count(rng.getrandbits(48))
         self._unconfirmed: set[str] = set()  # services
@@ -32,7 +31,7 @@ class Agent(Member):
 
     def register(self, service: str, address: str | None, now: float) -> None:
         """List this host's instance of a service at `address`, or remove it if that is None."""
-        request = Register(self.start_id, service, address, servers=self.servers)
+        request = Register(self.start_id, service, address)
         validate(request)
         if service not in self.registrations or self.registrations[service].address != address:
             self.registrations[service] = request
@@ -74,9 +73,10 @@ class Agent(Member):
             self._turn += 1
         self._is_served = False
         self._known_servers.update(self.announcements)
-        if servers := sorted(self._known_servers):
+        if known := sorted(self._known_servers):
+            server = known[self._turn % len(known)]
             for request in self.registrations.values():
-                self.send(servers[self._turn % len(servers)], encode(request))
+                self.send(server, encode(replace(request, servers=self.servers)))
         if self.announcements and not self.registrations:  # No reply is due.
             self._silent_rounds = 0
         if self._silent_rounds > 3:
@@ -89,17 +89,11 @@ class Agent(Member):
             reply = decode(data)
             for service, request in self.registrations.items():
                 if request.id == reply.id and isinstance(reply, Done | Error):
-                    self._handle_reply(service, reply)
-
-    def _handle_reply(self, service: str, reply: Done | Error) -> None:
-        self._silent_rounds = 0
-        if isinstance(reply, Error):
-            self._report(service, reply.reason)
-            return
-        self._is_served = True
-        self._unconfirmed.discard(service)
-        address = self.registrations[service].address
-        self._report(service, f"registered at {address}" if address else "not listed")
+                    self._silent_rounds, self._is_served = 0, isinstance(reply, Done)
+                    if self._is_served:
+                        self._unconfirmed.discard(service)
+                    status = f"registered at {request.address}" if request.address else "not listed"
+                    self._report(service, reply.reason if isinstance(reply, Error) else status)
 
     def _report(self, service: str, status: str) -> None:
         if self._reported.get(service) != status:

@@ -21,27 +21,18 @@ from .server import Server
 from .udp import Driver, Stopped, parse_address
 
 
-def check_servers(servers: list[str]) -> None:
-    if len(servers) != 3 or len(set(servers)) != 3:
-        raise ValueError(f"--servers must be three different addresses, not {','.join(servers)}")
-
-
 def run_server(driver: Driver, args: Namespace) -> None:
-    check_servers(args.servers)
     if driver.name not in args.servers:
-        raise ValueError(
-            f"{driver.name} is not one of the three --servers {','.join(args.servers)}"
-        )
+        raise ValueError(f"{driver.name} is not one of the --servers {','.join(args.servers)}")
     with closing(LogDirectory(args.directory)) as storage, suppress(Stopped):
-        server = Server(driver.name, storage, rng=Random(), now=monotonic(), servers=args.servers)
+        server = Server(driver.name, storage, rng=Random(), now=monotonic())
         print(f"listening on {driver.name}", flush=True)
-        server.join([each for each in args.servers if each != driver.name], monotonic())
+        server.join(args.servers, monotonic())
         driver.run(server)
 
 
 def run_agent(driver: Driver, args: Namespace) -> None:
-    check_servers(args.servers)
-    agent = Agent(driver.name, rng=Random(), now=monotonic(), servers=args.servers)
+    agent = Agent(driver.name, rng=Random(), now=monotonic())
     for text in args.services:
         service, equals, address = text.partition("=")
         if not equals or service in agent.registrations:
@@ -116,7 +107,10 @@ def parse_arguments() -> Namespace:
             default=",".join(DEFAULT_SERVERS),
             help="default: %(default)s",
         )
-    return parser.parse_args()
+    args = parser.parse_args()
+    if args.run in (run_server, run_agent) and not len(args.servers) == len(set(args.servers)) == 3:
+        parser.error(f"--servers must be three different addresses, not {','.join(args.servers)}")
+    return args
 
 
 def main() -> None:

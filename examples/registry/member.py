@@ -13,17 +13,10 @@ from shoal import SerfAgent
 
 from .messages import DATAGRAM_SIZE
 
-
-def label_of(servers: Sequence[str]) -> bytes:
-    """Return a registry's label. Without it, a reused address could merge two registries."""
-    return sha256(",".join(sorted(servers)).encode()).digest()[:8]
-
-
 DEFAULT_SERVERS = ("127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003")
 GOSSIP, RAFT = b"\x01", b"\x02"  # A datagram that is not JSON has one of these, and the label.
 INTERVAL = 1.0  # seconds between two calls of `tick`
 CONFIG = SerfAgent.CONFIG.changed(
-    label=label_of(DEFAULT_SERVERS),
     message_size=DATAGRAM_SIZE,
     probe_interval=0.5,  # detects a crash in half the usual time
     probe_timeout=0.25,
@@ -33,20 +26,14 @@ CONFIG = SerfAgent.CONFIG.changed(
 
 
 class Member:
-    """A member of the gossip pool, without sockets or clocks. Its name is its address.
+    """A member of the gossip pool, without sockets or clocks. Its name is its address."""
 
-    Give all members the same three `servers`, in any order. Without them, a member has the label of
-    `DEFAULT_SERVERS`.
-    """
-
-    def __init__(self, name: str, *, rng: Random, now: float, servers: Sequence[str] = ()) -> None:
-        self.servers = tuple(servers)
-        self.label = label_of(servers or DEFAULT_SERVERS)
+    def __init__(self, name: str, *, rng: Random, now: float) -> None:
+        self.servers: tuple[str, ...] = ()  # see `join`
         self.start_id = rng.randbytes(8).hex()  # Rule 2: each start has its own identity.
         self.tags = {"start": self.start_id}
-        config = CONFIG.changed(label=self.label)
         self.gossip = SerfAgent(
-            name, None, config, rng=rng, now=now, tags=self.tags, coordinates=vivaldi.Config()
+            name, None, CONFIG, rng=rng, now=now, tags=self.tags, coordinates=vivaldi.Config()
         )
         self.announcements: dict[str, str] = {}  # of the live servers, by name
         self.outputs: deque[object] = deque()
@@ -61,21 +48,31 @@ class Member:
         due = self.gossip.next_timeout()
         return min(self._tick_at, inf if due is None else due)
 
-    def join(self, seeds: Sequence[str], now: float) -> int:
-        request = self.gossip.join(seeds, now)
+    def join(self, seeds: Sequence[str | memberlist.Address], now: float) -> int:
+        """Join the pool. The first call's first three seeds are the servers, in any order."""
+        names = list(dict.fromkeys(each if isinstance(each, str) else each[0] for each in seeds))
+        if not self.servers and len(names) >= 3:
+            self.servers = tuple(names[:3])
+        request = self.gossip.join([each for each in names if each != self.gossip.name], now)
         self.handle_timeout(now)
         return request
 
+    def labels(self) -> list[bytes]:
+        """Return this registry's label for each key, if it has a keyring. Send with the first.
+
+        Without a label, a reused address could merge two registries. `Config.label` would not
+        cover Raft, and `memberlist` answers a join that has a wrong label or key with an error.
+        """
+        servers = ",".join(sorted(self.servers or DEFAULT_SERVERS)).encode()
+        return [sha256(servers + key).digest()[:8] for key in self.gossip.keys or [b""]]
+
     def receive(self, data: bytes, source: str, now: float) -> None:
-        kind, label, body = data[:1], data[1:9], data[9:]
-        if kind not in (GOSSIP, RAFT):
-            self.handle_message(data, source, now)
-        elif label != self.label:  # `memberlist` would answer a join with an error.
+        if data.startswith((GOSSIP, RAFT)) and data[1:9] not in self.labels():
             return
-        elif kind == GOSSIP:
-            self.gossip.receive_message(body, now)
+        if data.startswith(GOSSIP):
+            self.gossip.receive_message(data[9:], now)
         else:
-            self.handle_raft(body, now)
+            self.handle_message(data, source, now)
         self.handle_timeout(now)
 
     def handle_timeout(self, now: float) -> None:
@@ -87,7 +84,7 @@ class Member:
         for output in iter(self.gossip.poll, None):
             match output:
                 case memberlist.SendMessage(name, data):
-                    self.send(name, GOSSIP + self.label + data)
+                    self.send(name, GOSSIP + self.labels()[0] + data)
                 case MembersChanged(members=members):  # Rule 5: no datagram walks all members.
                     for each in members:
                         self.announcements.pop(each.name, None)
@@ -106,11 +103,8 @@ class Member:
     def on_deploy(self, version: str) -> None:
         self.outputs.append(f"deploy {version}")
 
-    def handle_raft(self, data: bytes, now: float) -> None:
-        """Handle a Raft message. An agent ignores it."""
-
     def handle_message(self, data: bytes, source: str, now: float) -> None:
-        """Handle a request or a reply."""
+        """Handle a datagram that is not gossip."""
         raise NotImplementedError
 
     def tick(self, now: float) -> None:

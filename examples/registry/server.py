@@ -10,6 +10,7 @@ from zlib import crc32
 import kvstore as kv
 import raft
 import serfevents
+from memberlist import Address
 from raft.discovery import Announce, Discovery, server_id, server_name
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
 from raft.wal import WalStorage
@@ -35,16 +36,8 @@ Step = Callable[[Any, str, float], Reply | None]
 class Server(Member):
     """A member that is also one of three Raft servers."""
 
-    def __init__(
-        self,
-        name: str,
-        storage: WalStorage,
-        *,
-        rng: Random,
-        now: float,
-        servers: Sequence[str] = (),
-    ) -> None:
-        super().__init__(name, rng=rng, now=now, servers=servers)
+    def __init__(self, name: str, storage: WalStorage, *, rng: Random, now: float) -> None:
+        super().__init__(name, rng=rng, now=now)
         self.replica = kv.Replica()
         raft_id = server_id(name, storage, rng)
         self.machine = InlineStateMachine(
@@ -55,11 +48,14 @@ class Server(Member):
         self._waiters: dict[int, tuple[Lookup, str]] = {}
         self._rankings: dict[tuple[str, str | None], tuple[Listing, float]] = {}  # see `_list`
         self._term_led, self._servers_found = 0, 3
-        self._started_at = self._join_at = now
+        self._report_at, self._join_at = now + STARTUP, now
 
     @property
     def is_leader(self) -> bool:
         return self.machine.raft.role is raft.Role.LEADER
+
+    def join(self, seeds: Sequence[str | Address], now: float) -> int:
+        return super().join([self.gossip.name, *seeds], now)
 
     def next_timeout(self) -> float:
         parts = self._discovery, self.machine, self.replica.watches
@@ -82,8 +78,10 @@ class Server(Member):
                 self._run(self._list, *self._waiters.pop(done.wait), now)
 
     def tick(self, now: float) -> None:
-        if now >= self._started_at + STARTUP and len(self.announcements) != self._servers_found:
-            self._report_servers()
+        if now >= self._report_at and len(self.announcements) != self._servers_found:
+            found = self._servers_found = len(self.announcements)
+            line = f"found {found} of 3 servers: {', '.join(sorted(self.announcements))}"
+            self.outputs.append(f"{line}; the others {messages.CAUSES}" if found < 3 else line)
         if not self.is_leader:
             return
         if (term := self.machine.raft.term) != self._term_led:
@@ -94,19 +92,10 @@ class Server(Member):
             with suppress(raft.ProposalDropped):  # The next tick tries again.
                 self.machine.submit(kv.encode_command(kv.SessionClose(session)), now)
 
-    def _report_servers(self) -> None:
-        found = self._servers_found = len(self.announcements)
-        line = f"found {found} of 3 servers: {', '.join(sorted(self.announcements))}"
-        if found < 3:
-            line += f"; the others {messages.CAUSES}"
-        elif found > 3:
-            line += "; stop the extra ones, which become voters too"
-        self.outputs.append(line)
-
-    def handle_raft(self, data: bytes, now: float) -> None:
-        self.machine.receive(data, now)
-
     def handle_message(self, data: bytes, source: str, now: float) -> None:
+        if data.startswith(RAFT):
+            self.machine.receive(data[9:], now)
+            return
         header = messages.decode_header(data)
         if self.servers and not set(header.servers) <= set(self.servers):
             return  # The message is for another registry.
@@ -226,4 +215,4 @@ class Server(Member):
         self.send(source, messages.encode(reply))
 
     def _send_raft(self, to: str, data: bytes) -> None:
-        self.send(server_name(to), RAFT + self.label + data)
+        self.send(server_name(to), RAFT + self.labels()[0] + data)

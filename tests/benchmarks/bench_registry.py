@@ -47,8 +47,6 @@ SITUATIONS = ["idle", "outage", "firewall", "change", "change_all", "rebuild", "
 LATENCY, SYNC = 0.0003, 0.001  # seconds
 BUFFER, OVERHEAD = 4 << 20, 700  # bytes of a socket buffer, and of each datagram's bookkeeping
 OBSERVED, LOOK_UP_INTERVAL = 20, 0.25  # seconds
-LABEL = packet.label_header(member.label_of(SERVERS))
-GOSSIP = member.GOSSIP + member.label_of(SERVERS)
 COORDINATE = vivaldi.Client(vivaldi.Config(), rng=Random(1)).coordinate.encode()
 PING, INDIRECT_PING, SUSPECT, ALIVE, DEAD, COMPOUND, COMPRESSED, CHECKSUM = 0, 1, 3, 4, 5, 7, 9, 12
 
@@ -66,7 +64,7 @@ def parts(data):
 class StandInGossip:
     """Stands in for an agent's `SerfAgent`, as far as the servers can see it."""
 
-    events = SimpleNamespace(is_leaving=False)
+    events, keys = SimpleNamespace(is_leaving=False), ()
     members = property(lambda self: self.pool.members)
     membership = property(lambda self: self.node)  # for its `incarnation`
 
@@ -84,20 +82,26 @@ class StandInGossip:
     def handle_timeout(self, now):
         pass
 
+    def join(self, seeds, now):
+        pass
+
+    def send(self, to, data):
+        label = self.pool.hosts[self.name].machine.labels()[0]
+        self.pool.send(self.name, to, member.GOSSIP + label + data)
+
     def send_packet(self, to, data):
-        header = envelope.encode_header(envelope.PACKET, self.name)
-        self.pool.send(self.name, to, GOSSIP + header + LABEL + data)
+        self.send(to, envelope.encode_header(envelope.PACKET, self.name) + data)
 
     def send_members(self, kind, to, exchange):
         header = envelope.encode_header(kind, self.name)
-        data = (LABEL if kind == envelope.REQUEST else b"") + self.pool.member_list()
+        data = self.pool.member_list()
         for each in envelope.encode_chunks(header, exchange, 0, data, member.CONFIG.message_size):
-            self.pool.send(self.name, to, GOSSIP + each)
+            self.send(to, each)
 
     def receive_message(self, data, now):
         kind, sender, body = envelope.decode_envelope(data)
         if kind == envelope.PACKET:
-            for part in parts(body[len(LABEL) :]):
+            for part in parts(body):
                 self.receive_part(part, sender)
         elif kind == envelope.REQUEST:
             chunk = envelope.decode_chunk(body)
@@ -185,7 +189,9 @@ class Pool:
         with patch.object(member, "SerfAgent", partial(StandInGossip, self)):
             for name in self.agents:
                 rng = Random(self.rng.random())
-                self.start(name, Agent(name, rng=rng, now=rng.random(), servers=SERVERS))
+                agent = Agent(name, rng=rng, now=rng.random())
+                agent.join(SERVERS, self.now)
+                self.start(name, agent)
         for name in SERVERS:  # The pool has formed long ago, so they start with its members.
             self.start_server(name, known=self.nodes())
         self.run(6)
@@ -231,8 +237,8 @@ class Pool:
         host.disk = host.disk or Disk(rng)
         storage = WalStorage(host.disk, log_id=rng.randbytes(16))
         with patch.object(member, "SerfAgent", partial(SerfAgent, known=known)):
-            server = Server(name, storage, rng=rng, now=self.now, servers=SERVERS)
-        server.join([each for each in SERVERS if each != name], self.now)
+            server = Server(name, storage, rng=rng, now=self.now)
+        server.join(SERVERS, self.now)
         self.start(name, server)
 
     def register(self, name, address):

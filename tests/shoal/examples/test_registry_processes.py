@@ -99,7 +99,7 @@ def test_a_signal_leaves_no_process_behind(start, tmp_path, name, created):
         ("agent 127.0.0.1:0 web=80", "address"),
         ("server localhost:1 data", "expected an IPv4 address"),
         ("server FREE used", "used is in use"),
-        ("server 127.0.0.1:0 data", "is not one of the three --servers"),
+        ("server 127.0.0.1:0 data", "is not one of the --servers"),
         ("server FREE data --servers FREE", "must be three different addresses"),
         ("agent FREE --servers TAKEN,TAKEN,FREE", "must be three different addresses"),
         ("lookup a/b", "service"),

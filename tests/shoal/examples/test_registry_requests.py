@@ -1,6 +1,5 @@
 """The requests and limits of `examples/registry`, in virtual time."""
 
-from functools import partial
 from random import Random
 
 import pytest
@@ -116,7 +115,7 @@ def test_a_bad_request_gets_its_reason(cluster):
     }.items():
         [reply] = cluster.tell_server("n1", data)
         assert reason in reply.reason
-    label = member.label_of(SERVERS)
+    [label] = cluster.machine("n1").labels()
     noise = [kind + label + Random(1).randbytes(99) for kind in (member.GOSSIP, member.RAFT)]
 
     assert cluster.tell_server("n1", encode(Error("a reply")), *noise) == []
@@ -199,7 +198,7 @@ def test_agents_rejoin_servers_that_restarted_unnoticed(monkeypatch):
         cluster.crash(name)
     for name in SERVERS:
         cluster.add(name)  # unlike `restart`, without the agents as seeds
-    cluster.join("n1", "n2", "n3")
+        cluster.join(name, *SERVERS)
 
     cluster.run(catalogue.GRACE + 5)
 
@@ -293,29 +292,50 @@ def test_rebuilt_servers_do_not_repeat_an_index(cluster):
     assert cluster.now - start < messages.WAIT
 
 
-def test_the_label_depends_on_the_servers_but_not_on_their_order():
-    def label(**options):
-        return Agent("a", rng=Random(1), now=0.0, **options).gossip.membership.config.label
+def labels_after(*joins):
+    agent = Agent("a", rng=Random(1), now=0.0)
+    for seeds in joins:
+        agent.join(seeds, 0.0)
+    return agent.labels()
 
-    assert label(servers=SERVERS) == label(servers=SERVERS[::-1]) != label(servers=AGENTS)
-    assert label() == label(servers=member.DEFAULT_SERVERS)
+
+def test_the_label_depends_on_the_first_joins_servers_but_not_on_their_order(cluster):
+    label = cluster.machine("n1").labels()
+
+    assert label == labels_after(SERVERS[::-1]) == labels_after([*SERVERS, "n4"], AGENTS)
+    assert label != labels_after(["n1", "n2", "n4"])
+    assert labels_after(["n1"]) == labels_after(member.DEFAULT_SERVERS)
 
 
-@pytest.mark.parametrize("mistake", ["servers", "key"])
+def use_keys(monkeypatch, *keys):
+    """Give each member that starts from here on a keyring, whose primary key is the first."""
+
+    def make(*args, **options):
+        keyring = Keyring([each * 16 for each in keys]) if keys else None
+        return SerfAgent(*args, keyring=keyring, **options)
+
+    monkeypatch.setattr(member, "SerfAgent", make)
+
+
+@pytest.mark.parametrize(
+    ("servers", "keys", "pool_keys"),
+    [
+        (["n1", "n2", "n4"], [], []),
+        (SERVERS, [b"a"], [b"b"]),
+        (SERVERS, [b"a"], []),
+        (SERVERS, [], [b"b"]),
+    ],
+)
 @pytest.mark.parametrize("service", ["web", None])
-def test_an_agent_with_other_servers_or_another_key_says_why_it_fails(
-    cluster, monkeypatch, mistake, service
+def test_an_agent_with_other_servers_or_another_key_gets_no_answer_and_says_so(
+    monkeypatch, servers, keys, pool_keys, service
 ):
-    if mistake == "key":
-        monkeypatch.setattr(member, "SerfAgent", partial(SerfAgent, keyring=Keyring([bytes(16)])))
-    servers = SERVERS if mistake == "key" else ["n1", "n2", "n9"]
-    monkeypatch.setattr(
-        example, "Agent", lambda name, **it: Agent(name, **it | {"servers": servers})
-    )
+    use_keys(monkeypatch, *pool_keys)
+    cluster = Registry()
+    use_keys(monkeypatch, *keys)
     cluster.add("n7")
-    if mistake == "servers":  # To a wrong key, `memberlist` responds with an encrypted error.
-        monkeypatch.setattr(cluster.machine("n7"), "receive", lambda *_: pytest.fail("an answer"))
-    cluster.join("n7", *SERVERS)
+    monkeypatch.setattr(cluster.machine("n7"), "receive", lambda *_: pytest.fail("an answer"))
+    cluster.join("n7", *servers)
     if service:
         cluster.call("n7", "register", service, "n7:80")
 
@@ -323,6 +343,18 @@ def test_an_agent_with_other_servers_or_another_key_says_why_it_fails(
 
     assert cluster.events(str, at="n7") == [f"{service or 'agent'}: {messages.SILENCE}"]
     assert sorted(cluster.listed("web")) == ALL
+
+
+def test_members_with_different_primary_keys_work_together_during_a_rotation(monkeypatch):
+    use_keys(monkeypatch, b"a", b"b")
+    cluster = Registry()
+    use_keys(monkeypatch, b"b", b"a")
+    cluster.restart("n4")
+    cluster.call("n4", "register", "db", "n4:1")
+
+    cluster.run(3)
+
+    assert cluster.listed("db") == ["n4:1"]
 
 
 def test_requests_and_raft_messages_for_another_registry_are_ignored(cluster, monkeypatch):
@@ -334,7 +366,7 @@ def test_requests_and_raft_messages_for_another_registry_are_ignored(cluster, mo
 
     receiver = cluster.machine("n1")
     monkeypatch.setattr(receiver.machine, "receive", lambda *_: pytest.fail("it reached Raft"))
-    data = member.RAFT + member.label_of(other["servers"]) + b"a message"
+    data = member.RAFT + labels_after(other["servers"])[0] + b"a message"
     receiver.receive(data, "n8", cluster.clock("n1"))
 
 
@@ -350,13 +382,13 @@ def test_servers_say_when_they_are_not_three(cluster, monkeypatch):
     cluster.run(3)
     monkeypatch.setattr(example, "Agent", make_server)
     cluster.add("n7")
-    cluster.join("n7", "n1")
-    cluster.run(3)
+    cluster.join("n7", *SERVERS)
+    cluster.run(5)
 
-    few, right, many = (it for it in cluster.events(str, at="n1") if it.startswith("found"))
+    few, right = (it for it in cluster.events(str, at="n1") if it.startswith("found"))
     assert few.startswith("found 2 of 3 servers: n1, n2; the others are down or unreachable")
     assert right == "found 3 of 3 servers: n1, n2, n3"
-    assert many.startswith("found 4 of 3 servers: n1, n2, n3, n7; stop the extra ones")
+    assert cluster.events(str, at="n7")[0].startswith("found 1 of 3 servers: n7; the others")
 
 
 class New(messages.Message):
