@@ -9,11 +9,11 @@ from unittest.mock import patch
 from attrs import frozen
 from hypothesis import example, given
 from hypothesis import strategies as st
-from registry import agent
+from registry import agent, member
 from registry.agent import Agent
 from registry.catalogue import GRACE, HANDOVER
 from registry.client import Client
-from registry.messages import WAIT, Listing, Lookup, decode, encode
+from registry.messages import WAIT, Deploy, Listing, Lookup, decode, encode
 from registry.server import Server
 
 from memberlist import MemberFailed, SendMessage
@@ -67,7 +67,7 @@ class Registry(Cluster):
         super().send(source, to, "receive", (*args, source))
 
     def end_faults(self):
-        """End the faults, as `Recover` does, but let crashed agents stay dead."""
+        """End the faults, as `Recover` does, but restart no agent: that hides a stale session."""
         self.run(0)  # A crash may be under way.
         self.heal()
         self.conditions(loss=0.0, duplication=0.0, reordering=0.0)
@@ -259,6 +259,7 @@ def test_the_catalogue_lists_exactly_the_live_agents_services(scenario):
 
 @fast_settings(max_examples=3)
 @given(faults())
+@example([Call("n4", "leave", ())])
 def test_the_catalogue_also_recovers_with_long_pauses(scenario):
     with long_pauses():
         check_catalogue(Observed(), scenario, seconds=180)
@@ -296,6 +297,12 @@ def test_a_delayed_registration_undoes_no_later_one():
                 cluster.call(server, "receive", data, "n4")
             cluster.run(0.02)
             cluster.begin(server, "web", waits=False)
+
+    cluster.restart("n4")
+    cluster.run(2)
+    cluster.call("n1", "receive", delayed[0], "n4")
+    cluster.run(0.1)
+    assert "n4:80" not in cluster.listed("web"), "an earlier start's registration is listed"
 
 
 def test_a_quick_restart_unlists_only_what_has_ended():
@@ -346,6 +353,45 @@ def test_a_broken_link_to_any_server_delays_no_change():
         cluster.call("n4", "register", "web", address)
         cluster.run(3)
         assert set(cluster.listed("web")) == set(cluster.offered("web")), "a change is late"
+
+
+def test_rebuilt_servers_find_the_agents_and_repeat_no_index():
+    with patch.object(member, "CONFIG", member.CONFIG.changed(push_pull_interval=3600)):
+        cluster = Registry()
+        before = cluster.ask(Lookup("web"))
+        for name in SERVERS:
+            cluster.crash(name)
+            del cluster.disks[name]
+            cluster.add(name)  # `restart` would also join the agents.
+        for name in SERVERS:
+            cluster.join(name, *SERVERS)
+        cluster.run(10)
+
+    after = cluster.ask(Lookup("web"))
+    assert after.total == before.total, "a live instance is missing"
+    assert after.index != before.index, "a watch would miss a change"
+
+
+def test_an_agent_with_other_servers_is_not_listed():
+    cluster = Registry()
+    cluster.add("n7")
+    cluster.join("n7", "n1", "n2", "n4")
+    cluster.call("n7", "register", "web", "n7:80")
+    cluster.run(5)
+
+    assert "n7" not in {each.name for each in cluster.machine("n1").gossip.members}
+
+
+def test_a_client_tries_another_server_and_ignores_an_earlier_reply():
+    cluster = Registry()
+    cluster.crash("n1")
+    earlier = [cluster.ask(Deploy(version)) for version in ("v1", "v2")]
+    cluster.run(2)
+    assert {"deploy v1", "deploy v2"} <= set(cluster.events(str, at="n4"))
+
+    cluster.client.ask(Lookup("web"), cluster.now)
+    cluster.client.receive(encode(earlier[-1]), "n2", cluster.now)
+    assert cluster.client.reply is None
 
 
 def test_a_look_up_lists_the_nearest_instance_first():
