@@ -81,7 +81,8 @@ def shield_from_anyio(seconds: float | None = None) -> Iterator[None]:
     finally:
         if timer is not None:
             timer.cancel()
-        if _task_under_anyio() is task:  # Otherwise, the garbage collector is closing a coroutine.
+        # In another task, or in none, the garbage collector is closing the coroutine.
+        if _task_under_anyio() is task:  # pragma: no branch - false only during an exception
             scope.__exit__(None, None, None)
 
 
