@@ -322,7 +322,7 @@ def salted(text, count):
     return tuple(random.getrandbits(64) for _ in range(count))
 
 
-def own_member_only(self):
+def own_member_only(self, peers):
     return {peer.name: peer for peer in self._members()[:1]}
 
 
@@ -351,7 +351,7 @@ MISTAKES = {
         [(view.Follower, "_publish", first_key_only)],
         [(view.Follower, "_follow", never)],
     ),
-    hash_ring: ([(ring, "_points", salted)], [(ring.Ring, "_peers", own_member_only)]),
+    hash_ring: ([(ring, "_points", salted)], [(ring.Ring, "_select", own_member_only)]),
 }
 
 
