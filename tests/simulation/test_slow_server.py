@@ -49,6 +49,21 @@ def test_calls_to_a_frozen_leader_are_cancelled_after_the_election(run, batch):
     assert (second >= 0.9, failed) == (True, 0)
 
 
+@pytest.mark.parametrize("run", [5, 10])
+def test_a_frozen_server_does_not_leave_a_client_one_connection(run):
+    first, _, failed, _, _ = measure("is frozen", "follower", "balancer", seed=run)
+
+    assert (first >= 0.5, failed) == (True, 0)
+
+
+@pytest.mark.parametrize("run", [1, 2])
+def test_a_frozen_server_does_not_make_a_client_cancel_its_slow_handshakes(run):
+    load = {"callers": 48, "pause": 2, "handshake": 1.5}
+    first, _, failed, _, _ = measure("is frozen", "follower", "balancer", seed=run, **load)
+
+    assert (first >= 0.3, failed) == (True, 0)
+
+
 def test_a_frozen_server_does_not_block_a_pool_in_which_calls_queue():
     _, second, failed, _, _ = measure("is frozen", "follower", "balancer", callers=300)
 

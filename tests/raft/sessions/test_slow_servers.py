@@ -96,14 +96,43 @@ def test_a_retry_overtakes_the_overdue_calls_but_only_a_timeout_abandons_them():
 
 
 def test_after_an_overtaken_call_the_calls_that_fill_the_pool_are_abandoned():
-    client, (_, second, third) = started(b"1", b"2", b"3", servers=["balancer"])
+    client, (_, second, third, fourth) = started(b"1", b"2", b"3", b"4", servers=["balancer"])
     answer(client, second, b"", 0.1)
     _, (retry,) = wait(client)
-    assert abandoned(client, [third, retry]) == [0, 0]
+    answer(client, third, b"", 1.1)
+    assert abandoned(client, [fourth, retry]) == [0, 0]
 
     wait(client)
 
-    assert abandoned(client, [third, retry]) == [1, 0]
+    assert abandoned(client, [fourth, retry]) == [1, 0]
+
+
+def test_calls_that_may_be_in_their_handshakes_are_kept_until_one_has_a_result():
+    client, (first, second, third) = started(b"1", b"2", b"3", servers=["balancer"])
+    answer(client, second, b"", 0.1)
+    _, (retry,) = wait(client)
+
+    while wait(client)[0] < 9:
+        assert abandoned(client, [first, third, retry]) == [1, 0, 0]
+
+
+@pytest.mark.parametrize(("late_result_at", "abandoned_at"), [(1.0, 3.0), (2.0, 4.0)])
+def test_silent_calls_are_abandoned_although_the_last_connection_prevents_timeouts(
+    late_result_at, abandoned_at
+):
+    client, (_, second, late, silent) = started(b"1", b"2", b"3", b"4", servers=["balancer"])
+    answer(client, second, b"", 0.1)
+    now, attempts = wait(client)
+
+    while not client.abandon([silent]) and now < 9:
+        if now == late_result_at:
+            answer(client, late, b"", now)
+        attempts += submit(client, now)
+        now += 0.125
+        attempts += [it for it in answer(client, attempts.pop(0), b"", now) if type(it) is Attempt]
+
+    assert now == abandoned_at
+    assert not any(abandoned(client, attempts))
 
 
 def test_a_result_that_has_waited_behind_abandoned_calls_does_not_lengthen_the_timer():
