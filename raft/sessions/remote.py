@@ -11,8 +11,8 @@ Three rules keep one slow or silent server from stalling the client:
 
 1. A timeout abandons the calls that a later one has overtaken, to free their connections. That
    costs handshakes, so it does not while results arrive that suggest a busy host. A silent server's
-   calls may then fill the pool. For a while, once a result shows that a connection works, the calls
-   that have timed out are abandoned too: at the next timeout, or after a long silence of them all.
+   calls may then fill the pool. For a while, after a result, a timeout thus also abandons those of
+   the previous one, and overtaken calls that were kept are abandoned if they all stay silent.
 2. The client moves to a server that wins one of its `races`. A driver that blocks in each call
    would wait for a silent rival. The copy therefore follows only if the driver has taken the
    original, and then calls `handle_timeout` before it reports any reply.
@@ -213,7 +213,8 @@ class RemoteClient(NoShallowCopy):
         self._served = 0  # the newest attempt with a result
         self._busy_at = -inf  # when a result last suggested a busy host
         self._overdue = 0  # the last attempt before the latest timeout
-        self._overdue_heard_at = -inf  # that timeout, or the latest result of such an attempt
+        self._overtaken = 0  # `_served` at that timeout
+        self._overtaken_heard_at = -inf  # that timeout, or the latest result of an older attempt
         self._lost = 0  # Unfinished attempts before this one are abandoned.
         self._suspect = 0  # Those before this one are abandoned at the next timeout.
         self._wary_until = -inf  # a request timeout after an overtaken attempt was abandoned
@@ -514,13 +515,13 @@ class RemoteClient(NoShallowCopy):
         is_wary = self._now < self._wary_until
         if is_wary or round_trip >= self._retry_timeout / 2:
             self._busy_at = self._now
-        if number <= self._overdue:
-            self._overdue_heard_at = self._now
+        if number < self._overtaken:
+            self._overtaken_heard_at = self._now
         if is_wary:
             self._suspect = self._overdue + 1
             # A pool's last free connection can be enough to prevent the next timeout.
-            if self._now - self._overdue_heard_at >= 2 * self._reply_timeout:
-                self._lost = self._suspect
+            if self._now - self._overtaken_heard_at >= 2 * self._reply_timeout:
+                self._lost = max(self._lost, self._overtaken)
         self._races.on_result(number, self._now)
         if not attempt._is_copy:  # noqa: SLF001
             self._measure(round_trip)
@@ -603,7 +604,8 @@ class RemoteClient(NoShallowCopy):
             if self._served > oldest:
                 self._wary_until = self._now + self._request_timeout
             self._lost = max(self._lost, self._served, self._suspect)
-        self._overdue, self._overdue_heard_at = self._number, self._now
+        self._overdue = self._number
+        self._overtaken, self._overtaken_heard_at = self._served, self._now
         # The silence of the server that lost a race is no reason to leave the winner.
         self._try_another("no reply", self._server if oldest <= self._moved_after else None)
 

@@ -49,9 +49,9 @@ def test_calls_to_a_frozen_leader_are_cancelled_after_the_election(run, batch):
     assert (second >= 0.9, failed) == (True, 0)
 
 
-@pytest.mark.parametrize("run", [5, 10])
-def test_a_frozen_server_does_not_leave_a_client_one_connection(run):
-    first, _, failed, _, _ = measure("is frozen", "follower", "balancer", seed=run)
+@pytest.mark.parametrize(("run", "callers"), [(5, 24), (10, 24), (111, 100)])
+def test_a_frozen_server_does_not_leave_a_client_one_connection(run, callers):
+    first, _, failed, _, _ = measure("is frozen", "follower", "balancer", seed=run, callers=callers)
 
     assert (first >= 0.5, failed) == (True, 0)
 

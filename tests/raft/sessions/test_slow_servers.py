@@ -116,12 +116,15 @@ def test_calls_that_may_be_in_their_handshakes_are_kept_until_one_has_a_result()
         assert abandoned(client, [first, third, retry]) == [1, 0, 0]
 
 
-@pytest.mark.parametrize(("late_result_at", "abandoned_at"), [(1.0, 3.0), (2.0, 4.0)])
+@pytest.mark.parametrize(("late_result_at", "abandoned_at"), [(3.0, 5.0), (4.0, 6.0)])
 def test_silent_calls_are_abandoned_although_the_last_connection_prevents_timeouts(
     late_result_at, abandoned_at
 ):
-    client, (_, second, late, silent) = started(b"1", b"2", b"3", b"4", servers=["balancer"])
+    client, (_, second) = started(b"1", b"2", servers=["balancer"])
     answer(client, second, b"", 0.1)
+    answer(client, *wait(client)[1], b"", 1.0)
+    late, silent = *submit(client, 2.0), *submit(client, 2.0)
+    answer(client, *submit(client, 2.9), b"", 2.95)
     now, attempts = wait(client)
 
     while not client.abandon([silent]) and now < 9:
