@@ -12,7 +12,7 @@ Three rules keep one slow or silent server from stalling the client:
 1. A timeout abandons the calls that a later one has overtaken, to free their connections. That
    costs handshakes, so it does not while results arrive that suggest a busy host. A silent server's
    calls may then fill the pool. For a while, after a result, a timeout thus also abandons those of
-   the previous one, and overtaken calls that were kept are abandoned if they all stay silent.
+   the previous one, and a slow result abandons the overtaken calls if they have all stayed silent.
 2. The client moves to a server that wins one of its `races`. A driver that blocks in each call
    would wait for a silent rival. The copy therefore follows only if the driver has taken the
    original, and then calls `handle_timeout` before it reports any reply.
@@ -519,8 +519,10 @@ class RemoteClient(NoShallowCopy):
             self._overtaken_heard_at = self._now
         if is_wary:
             self._suspect = self._overdue + 1
-            # A pool's last free connection can be enough to prevent the next timeout.
-            if self._now - self._overtaken_heard_at >= 2 * self._reply_timeout:
+            # Calls may queue for a pool's last connection, whose results prevent a timeout. If none
+            # queue, the silent calls should stay: they keep a balancer from choosing their server.
+            is_silent = self._now - self._overtaken_heard_at >= 2 * self._reply_timeout
+            if is_silent and round_trip >= self._retry_timeout / 4:
                 self._lost = max(self._lost, self._overtaken)
         self._races.on_result(number, self._now)
         if not attempt._is_copy:  # noqa: SLF001

@@ -116,9 +116,11 @@ def test_calls_that_may_be_in_their_handshakes_are_kept_until_one_has_a_result()
         assert abandoned(client, [first, third, retry]) == [1, 0, 0]
 
 
-@pytest.mark.parametrize(("late_result_at", "abandoned_at"), [(3.0, 5.0), (4.0, 6.0)])
-def test_silent_calls_are_abandoned_although_the_last_connection_prevents_timeouts(
-    late_result_at, abandoned_at
+@pytest.mark.parametrize(("round_trip", "late_result_at", "kept_until"), [
+    (0.25, 3.0, 5.0), (0.25, 4.0, 6.0), (0.125, 3.0, 9.0),
+])  # fmt: skip
+def test_silent_calls_are_abandoned_without_a_timeout_if_others_queue_for_a_connection(
+    round_trip, late_result_at, kept_until
 ):
     client, (_, second) = started(b"1", b"2", servers=["balancer"])
     answer(client, second, b"", 0.1)
@@ -131,11 +133,12 @@ def test_silent_calls_are_abandoned_although_the_last_connection_prevents_timeou
         if now == late_result_at:
             answer(client, late, b"", now)
         attempts += submit(client, now)
-        now += 0.125
-        attempts += [it for it in answer(client, attempts.pop(0), b"", now) if type(it) is Attempt]
+        now += round_trip
+        outputs = [output for each in attempts for output in answer(client, each, b"", now)]
+        attempts = [each for each in outputs if isinstance(each, Attempt)]
 
-    assert now == abandoned_at
-    assert not any(abandoned(client, attempts))
+    assert now == kept_until
+    assert not client.abandon(submit(client, now))
 
 
 def test_a_result_that_has_waited_behind_abandoned_calls_does_not_lengthen_the_timer():
