@@ -24,6 +24,7 @@ RELEASES = {
     "1.2.0": "63e47c8e",
     "1.3.0": "13f7bdda",
     "1.4.0": "8eab9d8a",
+    "1.5.0": "f4827dc6",
 }
 LAST = list(RELEASES)[-1]
 
