@@ -5,7 +5,8 @@ attempts in flight lost, and sends a single attempt until one succeeds. As in TC
 the oldest attempt and restarts when that is answered, so a long queue causes no retries.
 
 A window limits the attempts in flight. It shrinks when a server refuses one. While callers give
-up, it also keeps the round trip short, and commands that have waited long yield to newer ones.
+up, it also keeps the round trip short, and commands whose callers are about to give up yield to
+newer ones.
 
 Three rules keep one slow or silent server from stalling the client:
 
@@ -196,7 +197,7 @@ class RemoteClient(NoShallowCopy):
         # Commands without a serial number, and those that have one but wait to be sent again.
         self._queued: OrderedDict[int, _Command] = OrderedDict()
         self._retries: OrderedDict[int, _Command] = OrderedDict()
-        self._late: OrderedDict[int, _Command] = OrderedDict()  # sent once `_queued` is empty
+        self._late: OrderedDict[int, _Command] = OrderedDict()  # see `_is_late`
         self._window = self._round_trip_min = inf
         # When a caller last gave up, and after how many seconds.
         self._gave_up_at, self._patience = -inf, 0.0
@@ -412,10 +413,16 @@ class RemoteClient(NoShallowCopy):
     def _is_impatient(self) -> bool:
         return self._now < self._gave_up_at + self._patience
 
+    def _is_late(self, command: _Command) -> bool:
+        """Return whether its caller will probably give up before a result could arrive."""
+        return self._is_impatient and self._patience / 2 < self._age(command) <= self._patience
+
     def _dequeue(self) -> _Command:
+        if self._late and not self._is_late(next(iter(self._late.values()))):
+            return self._late.popitem(last=False)[1]
         while self._queued:
             number, command = self._queued.popitem(last=False)
-            if not self._is_impatient or self._age(command) <= self._patience / 4:
+            if not self._is_late(command):
                 return command
             self._late[number] = command
         return self._late.popitem()[1]
