@@ -103,7 +103,7 @@ GLUE = re.compile("|".join(fnmatch.translate(f"tests/shoal/{each}") for each in 
 # The frozen runtime's folders and their tests. The default suite collects only the glue's tests
 # there.
 RUNTIME = re.compile(
-    r"(tests/)?shoal/(command|compat|consul|demos|engine|etcd|frontend|member|node|objects"
+    r"tests/runtime/.*\.py|shoal/(command|compat|consul|demos|engine|etcd|frontend|member|node|objects"
     r"|parsing|portable|process|remote|testing|visualise|zookeeper)/.*\.py"
 )
 
@@ -115,11 +115,11 @@ NEEDS_EXTRAS = (
     "tests/shoal/coordination/test_surface.py",
     "tests/shoal/examples/test_fastapi_raft.py",
     "tests/shoal/examples/test_second_start.py",
-    "tests/shoal/examples/test_sharded_cache.py",
+    "tests/runtime/examples/test_sharded_cache.py",
     "tests/shoal/examples/test_websocket.py",
-    "tests/shoal/logs",
-    "tests/shoal/metrics/test_certificates.py",
-    "tests/shoal/test_smoke.py",
+    "tests/runtime/logs",
+    "tests/runtime/metrics/test_certificates.py",
+    "tests/runtime/test_smoke.py",
     "tests/test_api_changes.py",
     "tests/test_performance_page.py",
     "tests/test_pickling.py",

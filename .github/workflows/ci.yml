@@ -71,4 +71,4 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: python -m pip install -c .ci/constraints.txt ".[consul,etcd]" kazoo pytest pytest-timeout
-      - run: python -m pytest --noconftest --timeout 600 tests/shoal/portable
+      - run: python -m pytest --noconftest --timeout 600 tests/runtime/portable

@@ -21,8 +21,8 @@ from time import perf_counter
 from typing import Any, Final
 
 from shoal.etcd.messages import pb
-from tests.shoal.etcd.client import Client
-from tests.shoal.etcd.processes import Cluster
+from tests.runtime.etcd.client import Client
+from tests.runtime.etcd.processes import Cluster
 
 #: The kind and size in bytes of each object in a repeating sequence of ten.
 KINDS: Final = (("pods", 2000),) * 3 + (("events", 700),) * 5 + (("leases", 400),) * 2

@@ -11,7 +11,7 @@ import asyncio
 import aiohttp
 
 from tests.benchmarks.processor_time import used
-from tests.shoal.consul.processes import Solo, ask
+from tests.runtime.consul.processes import Solo, ask
 
 KINDS = ("HTTP", "TCP", "TTL")
 SERVICES = 1000

@@ -10,7 +10,7 @@ from typing import Any, cast
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.agent.sync import Sync
 from shoal.consul.state import catalog, health, policies, queries, tokens
-from tests.shoal.consul.replica import State
+from tests.runtime.consul.replica import State
 from tests.support.consul.catalog import Catalog, described_query
 
 MANAGER = "00000000-0000-4000-8000-000000000001"

@@ -18,7 +18,7 @@ from typing import Final
 
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int
 from shoal.zookeeper.wire.requests import Op
-from tests.shoal.zookeeper.packets import packed
+from tests.runtime.zookeeper.packets import packed
 from tests.support.ports import free_port
 
 #: The duration of the measurement and the ping interval, in seconds. The ping interval is a third

@@ -15,8 +15,8 @@ from shoal.zookeeper.state.replica import CONFIGURE, OPEN, WRITE, ZookeeperRepli
 from shoal.zookeeper.wire.jute import JuteError, Reader, pack_int, pack_long, pack_text, pack_vector
 from shoal.zookeeper.wire.requests import CHANGES, Op
 from tests.fuzz.campaign import Feed, Target
-from tests.shoal import zookeeper
-from tests.shoal.zookeeper.packets import ACL, op_of, packed
+from tests.runtime import zookeeper
+from tests.runtime.zookeeper.packets import ACL, op_of, packed
 
 #: Kinds of requests that the vectors lack.
 PATHS = pack_vector([pack_text("/a"), pack_text("/zookeeper")])

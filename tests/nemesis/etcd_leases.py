@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.etcd.messages import pb
 from tests.nemesis.history import Notes
-from tests.shoal.etcd.client import Client
+from tests.runtime.etcd.client import Client
 
 #: Renewed one at a time on a slow disk, the leases would take much longer than their TTL.
 LEASES, TTL = 300, 6

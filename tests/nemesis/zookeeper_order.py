@@ -13,7 +13,7 @@ from itertools import count
 from shoal.zookeeper.wire.jute import Reader
 from shoal.zookeeper.wire.requests import Op
 from tests.nemesis.history import Notes
-from tests.shoal.zookeeper.raw import Client, create, read
+from tests.runtime.zookeeper.raw import Client, create, read
 
 #: Seconds after which the client gives up on a server.
 TIMEOUT = 1.0

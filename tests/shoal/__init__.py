@@ -1,1 +1,1 @@
-"""Tests of the runtime: drivers on real loopback sockets, and commands as processes."""
+"""Tests of the toolkit's glue and recipes."""

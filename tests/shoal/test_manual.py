@@ -13,7 +13,7 @@ import pytest
 import shoal
 from shoal.command.main import COMMANDS, main
 from tests.manual import ROOT, blocks, page
-from tests.shoal.portable.helpers import FreeAddresses, run, shoal_commands
+from tests.runtime.portable.helpers import FreeAddresses, run, shoal_commands
 from tests.support.ports import free_place
 from tests.support.processes import stop
 from tests.support.serve import ENVIRONMENT, Process

@@ -17,7 +17,7 @@ from shoal.net.sockets import unix_listener
 from shoal.serf import files
 from shoal.storage.log_directory import Directory
 from tests.manual import ROOT
-from tests.shoal.portable.helpers import python
+from tests.runtime.portable.helpers import python
 from tests.support.system_calls import check_power_cuts
 
 F_FULLFSYNC = 51

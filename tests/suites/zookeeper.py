@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.shoal.zookeeper.raw import mode, wait_for
+from tests.runtime.zookeeper.raw import mode, wait_for
 from tests.suites.suite import (
     Results,
     Selection,

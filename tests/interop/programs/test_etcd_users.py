@@ -18,7 +18,7 @@ from tests.interop.programs.running import (
     started,
 )
 from tests.interop.programs.vault import vault
-from tests.shoal.etcd.client import Client
+from tests.runtime.etcd.client import Client
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop

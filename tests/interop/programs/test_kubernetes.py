@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.interop.agents import until
 from tests.interop.programs.running import conda_forge, find, started
-from tests.shoal.etcd.processes import Cluster
+from tests.runtime.etcd.processes import Cluster
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop

@@ -13,7 +13,7 @@ import pytest
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask
 from tests.interop.programs.vault import vault
-from tests.shoal.consul.processes import Trio
+from tests.runtime.consul.processes import Trio
 from tests.support.consul.policies import VAULT
 from tests.support.consul.tokens import MASTER
 

@@ -9,7 +9,7 @@ import pytest
 
 import shoal
 from kvstore import Put, Txn
-from tests.shoal.testing.support import simulate
+from tests.runtime.testing.support import simulate
 from tests.support.recipes import client, simulated, started
 
 pytestmark = pytest.mark.slow

@@ -22,7 +22,7 @@ from shoal.coordination import jobs
 from shoal.coordination.backend import Backend
 from shoal.coordination.queue_keys import QueueKeys, Slot
 from shoal.coordination.retry import backoff
-from tests.shoal.remote.conformance import fail_next, finish_next, has_job
+from tests.runtime.remote.conformance import fail_next, finish_next, has_job
 from tests.support.recipes import client, record, simulated, started
 
 pytestmark = pytest.mark.slow

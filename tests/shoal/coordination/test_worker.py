@@ -14,8 +14,8 @@ import pytest
 import shoal
 import shoal.sync
 from shoal.coordination import worker
-from tests.shoal.remote.conformance import finish_next
-from tests.shoal.testing.support import simulate
+from tests.runtime.remote.conformance import finish_next
+from tests.runtime.testing.support import simulate
 from tests.support.recipes import client, simulated, started
 from tests.support.serve import ENVIRONMENT
 from tests.support.waiting import until

@@ -4,7 +4,7 @@ import pytest
 import toolkit
 
 from shoal.testing.sim.fault_plan import Fault
-from tests.shoal.testing.support import simulate
+from tests.runtime.testing.support import simulate
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 

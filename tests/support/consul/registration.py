@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.consul.state import catalog
-from tests.shoal.consul.replica import State
+from tests.runtime.consul.replica import State
 
 
 def register(state: State, node: str, **more: Any) -> None:

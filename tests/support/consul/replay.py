@@ -12,7 +12,7 @@ from typing import Any
 from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.settings import Settings
 from shoal.consul.testing import Server, running
-from tests.shoal.consul.recorded import recording
+from tests.runtime.consul.recorded import recording
 from tests.support.ports import free_port
 
 

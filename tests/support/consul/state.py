@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.consul.state import keys
-from tests.shoal.consul.replica import State
+from tests.runtime.consul.replica import State
 
 
 def put(state: State, key: str, value: bytes = b"v", **options: Any) -> Any:

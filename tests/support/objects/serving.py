@@ -4,7 +4,7 @@ import asyncio
 
 import shoal
 import shoal.sync
-from tests.shoal.objects.shop import Shop
+from tests.runtime.objects.shop import Shop
 
 
 async def serve(name, others):

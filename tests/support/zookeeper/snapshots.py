@@ -6,7 +6,7 @@ import struct
 import zlib
 
 from shoal.zookeeper.wire.jute import pack_buffer, pack_long, pack_text
-from tests.shoal.zookeeper.raw import (
+from tests.runtime.zookeeper.raw import (
     acl,
 )
 

@@ -1,0 +1,1 @@
+"""Tests of the runtime: drivers on real loopback sockets, and commands as processes."""

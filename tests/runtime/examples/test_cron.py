@@ -1,0 +1,35 @@
+"""Tests `examples/runtime/cron.py` with a few rounds of `cron_rounds`. CI runs sixty rounds."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.runtime.examples.cron_rounds import CRON
+
+pytestmark = pytest.mark.real_time
+
+
+@pytest.mark.slow
+def test_no_run_is_lost_or_done_twice_when_processes_are_killed() -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "tests.runtime.examples.cron_rounds",
+        "--rounds",
+        "4",
+        "--seed",
+        "3",
+    ]
+    played = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
+
+    assert played.returncode == 0, played.stderr
+    assert "none lost or done twice" in played.stdout
+
+
+def test_the_cron_has_at_most_25_lines_before_its_command_line() -> None:
+    _, _, program = CRON.read_text().partition("if __name__")[0].split('"""')
+
+    assert len([line for line in program.splitlines() if line.strip()]) <= 25
