@@ -534,10 +534,23 @@ class MessageRejected:
 
 @frozen
 class VersionActivated:
-    """An event: `version` of `name` is now in force on this server. A restart repeats the event."""
+    """An event: `version` of `name` is now in force on this server. A restart repeats the event.
+
+    The name "client sessions" stands for `Settings.sessions_max`, in units of 4,096.
+    """
 
     name: str
     version: int
+
+
+@frozen
+class SessionsEvicted:
+    """An event: clients evict each other's sessions while they use them. It repeats each minute.
+
+    Raise `Settings.sessions_max` on every server. `sessions_max` is the limit that is in force.
+    """
+
+    sessions_max: int
 
 
 @frozen
@@ -615,6 +628,7 @@ Event: TypeAlias = (
     | QuiescenceChanged
     | MessageRejected
     | VersionActivated
+    | SessionsEvicted
     | Halted
     | DigestMismatch
     | ReplicaCreated

@@ -116,6 +116,11 @@ class Sessions(NoShallowCopy):
         return session in self._records
 
     @property
+    def sessions_max(self) -> int:
+        """The maximum number of sessions."""
+        return self._sessions_max
+
+    @property
     def retained_bytes(self) -> int:
         """The total size, in bytes, of the stored responses that no client has acknowledged yet."""
         return self._retained_bytes
@@ -135,6 +140,10 @@ class Sessions(NoShallowCopy):
         return [(session, serial) for session, record in records for serial in record.responses]
 
     # --- entries of the log
+
+    def _raise_limit(self, sessions_max: int) -> None:
+        """Raise `sessions_max`, unless it is higher. Every replica must do so at the same entry."""
+        self._sessions_max = max(self._sessions_max, sessions_max)
 
     def apply(self, index: int, data: bytes) -> Outcome:  # noqa: C901, PLR0911  # hot path
         """Apply a log entry that holds a session request, and return the request's outcome.

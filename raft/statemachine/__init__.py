@@ -56,7 +56,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raft.outputs import DigestMismatch, Halted, VersionActivated
+from raft.outputs import DigestMismatch, Halted, SessionsEvicted, VersionActivated
 from raft.statemachine.cluster.initial import advance_backup
 from raft.statemachine.draining import LoadableStorage
 from raft.statemachine.errors import ServerFailed
@@ -118,6 +118,7 @@ __all__ = [
     "RequestFailed",
     "Restore",
     "ServerFailed",
+    "SessionsEvicted",
     "Settings",
     "SupportsCheckpoints",
     "SupportsDeadlines",

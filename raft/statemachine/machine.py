@@ -51,6 +51,7 @@ from raft.outputs import (
 )
 from raft.raft import DEFAULT_CONFIG, Raft
 from raft.sessions.requests import without_mark
+from raft.sessions.table import SESSIONS_MAX
 from raft.statemachine.cluster.comparison import Comparison
 from raft.statemachine.cluster.inbox import Inbox
 from raft.statemachine.cluster.initial import InitialState, first_configuration, first_state
@@ -88,6 +89,7 @@ from raft.statemachine.replicated.state import (
 )
 from raft.statemachine.replicated.tail import LogTail
 from raft.statemachine.requests.commands import Commands
+from raft.statemachine.requests.evictions import Evictions
 from raft.statemachine.requests.forwarded import Forwarded
 from raft.statemachine.requests.outbox import Outbox
 from raft.statemachine.requests.proposals import Proposals
@@ -215,7 +217,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         self.settings = settings
         self.pump_state = Pump()
         # Followers forward their control entries, whatever they do with commands.
-        self._forwards = settings.forwarding or bool(status.supported or status.digested)
+        has_control = status.supported or status.digested or settings.sessions_max > SESSIONS_MAX
+        self._forwards = settings.forwarding or bool(has_control)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
         raft.may_replay = settings.starts_empty
         self.now = now
@@ -234,14 +237,17 @@ class ReplicatedStateMachine(NoShallowCopy):
         origin = Origin(raft, nonces, status, tasks.applied) if status.records_origin else None
         self._origin = origin
         self._admission = admission = Admission(settings.request_timeout, tasks.applied)
-        self._proposals = Proposals(raft, admission, origin, emit)
+        self._evictions = evictions = Evictions(emit)
+        self._proposals = Proposals(raft, admission, origin, emit, evictions)
         self._lag_notices, self._timekeeper = LagNotices(raft, admission), Timekeeper(raft)
         self._pace = Pace(raft, tasks)
         self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
-        self._forwarded_requests = Forwarded(raft, admission, origin, emit, self._outbox, nonces)
+        self._forwarded_requests = Forwarded(
+            raft, admission, origin, emit, evictions, self._outbox, nonces
+        )
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
-        self._monitor = Monitor(raft, emit, settings.digest_interval)
+        self._monitor = Monitor(raft, emit, settings.digest_interval, settings.sessions_max)
         self._membership = Membership(
             raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
         )
@@ -907,6 +913,9 @@ class ReplicatedStateMachine(NoShallowCopy):
         """Report a change of `SessionState.supported` or `digested` that no task has made."""
         monitor, now = self._monitor, self._clock(now)
         monitor.update(status, now)
+        if self._evictions.sessions_max != status.control.sessions_max:
+            self._evictions.sessions_max = status.control.sessions_max
+            self.raft.may_replay = self._may_replay()
         self._timekeeper.update(status, self._log_tasks.applied, now)
         if self._origin is not None:
             self._origin.update(status, now)
@@ -1064,6 +1073,10 @@ class ReplicatedStateMachine(NoShallowCopy):
     def _marks_restores(self) -> bool:
         return self._monitor.status.marks_restores
 
+    def _may_replay(self) -> bool:
+        # A new server of Shoal 1.5 would halt at the entry that has raised the limit.
+        return self.settings.starts_empty and self.control.sessions_max == SESSIONS_MAX
+
     def _exclusion_in(self, configuration: Configuration) -> Failure | None:
         raft = self.raft
         if raft.id in configuration.removed and not raft.config.reuse_ids:
@@ -1123,7 +1136,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             case ConfigurationChanged(configuration):
                 was_witness = self._exclusion is WITNESS
                 self._exclusion = WITNESS if was_witness else self._exclusion_in(configuration)
-                self.raft.may_replay = self.settings.starts_empty
+                self.raft.may_replay = self._may_replay()
             case SnapshotDamaged():
                 self._snapshots.start(self._log_tasks.dispatched)
             case SnapshotNeeded() if self.raft.snapshot is None:

@@ -6,6 +6,9 @@ from typing import Any, Final
 
 from attrs import Attribute, field, frozen
 
+from raft.sessions.table import SESSIONS_MAX
+from raft.statemachine.replicated.control import VERSION_MAX
+
 #: `Settings.snapshot_entries` triggers a snapshot only if the entries applied since the last
 #: snapshot have a total size of at least `snapshot_size / _GROWTH_DIVISOR` bytes.
 _GROWTH_DIVISOR = 4
@@ -23,6 +26,11 @@ def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
         raise TypeError(f"{attribute.name} must be {expected}, not {value!r}")
     if not 0 < value < 1 << 62:
         raise ValueError(f"{attribute.name} must be positive and finite, not {value!r}")
+
+
+def _session_count(_: object, attribute: Attribute[Any], value: int) -> None:
+    if not SESSIONS_MAX <= value <= (highest := SESSIONS_MAX * VERSION_MAX):
+        raise ValueError(f"{attribute.name} must be from {SESSIONS_MAX} to {highest}, not {value}")
 
 
 def _flag(_: object, attribute: Attribute[Any], value: object) -> None:
@@ -63,6 +71,10 @@ class Settings:
         digest_interval: Minimum time between two comparisons of the application's digests. The
             interval is at least 20 times the leader's time for the last comparison. While no
             command is applied, it triples; with `Config.quiescence`, comparisons stop.
+        sessions_max: The number of client sessions to keep: at least 4,096, and rounded up to a
+            multiple of that. Set it above the number of `RemoteClient`s and `RaftClient`s. Unless
+            versions are held, the cluster raises its limit to the lowest value among its members.
+            It never lowers the limit, and a server of Shoal 1.5 halts at the entry that raises it.
     """
 
     snapshot_entries: int = field(default=10_000, validator=_positive)
@@ -75,6 +87,7 @@ class Settings:
     digest_interval: float = field(default=10.0, validator=_positive)
     unapplied_bytes_max: int = field(default=128 << 20, validator=_positive)
     starts_empty: bool = field(default=False, validator=_flag)
+    sessions_max: int = field(default=SESSIONS_MAX, validator=[_positive, _session_count])
 
     def is_snapshot_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the log has grown enough for a new snapshot, according to these settings.

@@ -92,7 +92,7 @@ class Checkpoints:
         self._room = 0
         if checkpoint := application.load_checkpoint():
             self._load(checkpoint)
-        self._control = state.control
+        self._control, self._sessions_max = state.control, state.sessions.sessions_max
 
     def _load(self, checkpoint: bytes) -> None:
         state = self._state
@@ -157,6 +157,8 @@ class Checkpoints:
     def save(self) -> None:
         """Pass the application an increment if possible, and otherwise a complete checkpoint."""
         state, position, requests = self._state, astuple(self._position), self.requests
+        if self._sessions_max != state.sessions.sessions_max:  # An increment cannot hold it.
+            self._sessions_max, self._room = state.sessions.sessions_max, 0
         if requests is not None and self._room > 0:
             control = None if state.control is self._control else state.control.encode()
             changes = [

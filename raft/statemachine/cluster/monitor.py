@@ -21,6 +21,7 @@ from raft.entries import Entries
 from raft.errors import NotLeader, ProposalDropped, RaftError
 from raft.outputs import DigestMismatch, VersionActivated
 from raft.raft import Raft
+from raft.sessions.table import SESSIONS_MAX
 from raft.statemachine.cluster.comparison import Comparison
 from raft.statemachine.outputs import FailureCode, Output
 from raft.statemachine.reasons import AWAITS_COMPARISON, ROLL_BACK, Failure
@@ -32,7 +33,9 @@ from raft.statemachine.replicated.control import (
     FORGET,
     PUBLISH,
     REPORT,
+    SESSIONS,
     Control,
+    Ranges,
     control_entry,
     is_about_origin,
 )
@@ -71,8 +74,11 @@ class Monitor:
         comparison: The comparison that this server awaits before it is ready.
     """
 
-    def __init__(self, raft: Raft, emit: Callable[[Output], None], interval: float) -> None:
+    def __init__(
+        self, raft: Raft, emit: Callable[[Output], None], interval: float, sessions_max: int
+    ) -> None:
         self._raft = raft
+        self._sessions = -(-sessions_max // SESSIONS_MAX)  # as a version of `SESSIONS`
         self._emit = emit
         self.interval = interval
         self._outbox = Outbox(raft)
@@ -247,13 +253,17 @@ class Monitor:
             self._outbox.follow_leader(now)
             self._outbox.add(entry, now)
 
+    def _supported(self) -> Ranges:
+        own = self.status.supported
+        return {**own, SESSIONS: (1, self._sessions)} if self._sessions > 1 else own
+
     def _publish(self, now: float) -> None:
         """Publish the ranges if the record differs, and once per term while an upgrade is pending.
 
         A new leader may have lost the record; see `replicated.control`.
         """
         raft, status = self._raft, self.status
-        control, own = status.control, status.supported
+        control, own = status.control, self._supported()
         if raft.leader is None:
             return
         is_repeated = self._published_term == raft.term
@@ -269,7 +279,7 @@ class Monitor:
 
     def _publication(self) -> bytes:
         status, server = self.status, self._raft.id
-        own, limit = dict(status.supported), status.time_from_version
+        own, limit = dict(self._supported()), status.time_from_version
         hold = status.control.hold_generation, status.control.is_held
         if limit == NEVER:
             return control_entry(PUBLISH, server, own, *hold)
@@ -292,11 +302,12 @@ class Monitor:
         entries, status = [], self.status
         if status.awaits_time:
             entries.append(control_entry(ACTIVATE, status.name, control.version(status.name), True))
-        for name, (_, own) in self.status.supported.items():
+        for name, (_, own) in self._supported().items():
             common = min([own, *(control.range_of(peer, name)[1] for peer in peers)])
             if common > control.version(name) and not control.is_held:
                 time = [True] if common >= status.time_from_version else []
-                entries.append(control_entry(ACTIVATE, name, common, *time))
+                rest = [common * SESSIONS_MAX] if name == SESSIONS else time
+                entries.append(control_entry(ACTIVATE, name, common, *rest))
         known = set(control.ranges).union(*control.diverged.values())
         if gone := sorted(known.difference(members.members)):
             entries.append(control_entry(FORGET, gone))

@@ -3,7 +3,8 @@
 A control entry is the byte `CONTROL` followed by a msgpack array:
 
     PUBLISH   server, {name: [lowest, highest]}, generation of the hold, whether it is held
-    ACTIVATE  name, version, and true if the version uses the cluster's time
+    ACTIVATE  name, version, and true if the version uses the cluster's time; or `SESSIONS`,
+              version, and the new limit of the session table
     HOLD      generation, whether activation is held
     CHECK     name, voters
     REPORT    name, index of the CHECK entry, server, label, digest
@@ -13,6 +14,9 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
 
 Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
 whose only voter is the number, so that the snapshots of 0.4 keep it.
+
+Shoal 1.5 halts at an ACTIVATE with a limit; it would accept one without, and diverge. It obeys the
+limit in a snapshot or a checkpoint.
 
 Shoal 0.6 halts at RESTORED, which is written only for an application with `backup_restored`.
 
@@ -37,6 +41,8 @@ from typing import Any, Final, TypeAlias
 import msgpack
 from attrs import evolve, field, frozen
 
+from raft.sessions.table import SESSIONS_MAX
+
 CONTROL: Final = b"\x03"
 PUBLISH, ACTIVATE, HOLD, CHECK, REPORT, FORGET, RESTORED = range(7)
 INITIAL_STATE: Final = -1
@@ -46,6 +52,8 @@ ORIGIN: Final = "\0origin"
 VERSION_MAX: Final = 1 << 16
 
 APPLICATION: Final = "application"
+#: Version `n` of this name is a session table with room for `n * SESSIONS_MAX` sessions.
+SESSIONS: Final = "client sessions"
 _WITH_TIME: Final = 1_000_000
 
 #: The range of an application that declares none.
@@ -143,6 +151,11 @@ class Control:
             case _:
                 return 0
 
+    @property
+    def sessions_max(self) -> int:
+        """The number of client sessions that the cluster keeps; see `Settings.sessions_max`."""
+        return self.version(SESSIONS) * SESSIONS_MAX
+
     def version(self, name: str) -> int:
         """Return the version of `name` that is in force."""
         return self.active.get(name, 1)
@@ -172,6 +185,12 @@ class Control:
                 kind == ACTIVATE and version <= VERSION_MAX and rest in ([], [True])
             ):
                 return self._activated(name, version, has_time=bool(rest))
+            case (int(kind), str(name), int(version), int(limit)) if (kind, name, limit) == (
+                ACTIVATE,
+                SESSIONS,
+                version * SESSIONS_MAX,
+            ) and version <= VERSION_MAX:
+                return self._activated(name, version, has_time=False)
             case (int(kind), int(generation), bool(held)) if kind == HOLD:
                 return self._held(max(generation, self.hold_generation + 1), held)
             case (int(kind), str(name), tuple(voters)) if kind == CHECK and _all_text(voters):

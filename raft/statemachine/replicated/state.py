@@ -40,10 +40,12 @@ from raft.sessions.requests import read_request
 from raft.sessions.table import Sessions
 from raft.statemachine.replicated.clock import Clock, unstamped
 from raft.statemachine.replicated.control import (
+    ACTIVATE,
     APPLICATION,
     CHECK,
     CONTROL,
     NO_CONTROL,
+    SESSIONS,
     UNDECLARED,
     Control,
     Ranges,
@@ -354,7 +356,9 @@ class SessionState:
             self._check_time(control)
         self.index, self._has_news = index, True
         self.adopt(control)
-        if control.active is not before.active:
+        if fields[:2] == (ACTIVATE, SESSIONS) and fields[3:]:
+            self.sessions._raise_limit(fields[3])  # noqa: SLF001
+        elif control.active is not before.active:
             for version in range(before.version(name), control.version(name)):
                 self.upgrade(name, version + 1)
         elif fields[0] == CHECK and (name := fields[1]) in self.digested:

@@ -77,10 +77,11 @@ def without_sessions(state: SessionState, entries: Iterable[Entry]) -> tuple[byt
         except CannotApply as error:
             raise ValueError(str(error)) from None
         is_deadline = bool(prefix and not payload)
+        is_upgrade = copy.control.version(state.name) != before.version(state.name)
         if type(outcome) is Execute:
             copy.sessions.executed(b"")
             found.append(prefix + INTERNAL + outcome.payload)
-        elif is_deadline or isinstance(outcome, bytes) or copy.control.active != before.active:
+        elif is_deadline or isinstance(outcome, bytes) or is_upgrade:
             found.append(prefix + payload)
     return tuple(found)
 

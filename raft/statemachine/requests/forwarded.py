@@ -34,6 +34,7 @@ from raft.statemachine.replicated.clock import unstamped
 from raft.statemachine.replicated.control import CONTROL, HOLD, control_entry
 from raft.statemachine.replicated.origin import Origin
 from raft.statemachine.replicated.state import request_entry
+from raft.statemachine.requests.evictions import Evictions
 from raft.statemachine.requests.outbox import Outbox
 from raft.statemachine.requests.proposals import Proposals
 
@@ -66,10 +67,11 @@ class Forwarded(Proposals):
         admission: Admission,
         origin: Origin | None,
         emit: Callable[[Output], None],
+        evictions: Evictions,
         outbox: Outbox,
         rng: Random,
     ) -> None:
-        super().__init__(raft, admission, origin, emit)
+        super().__init__(raft, admission, origin, emit, evictions)
         self._core = raft._core  # noqa: SLF001
         self._outbox = outbox
         self._rng = rng

@@ -17,6 +17,7 @@ from raft.statemachine.overload.admission import BUSY, CANCELLED, Admission, Req
 from raft.statemachine.reasons import Failure
 from raft.statemachine.replicated.origin import Origin
 from raft.statemachine.replicated.state import milliseconds, request_entry
+from raft.statemachine.requests.evictions import Evictions
 
 _LOST: Final = Failure(FailureCode.LEADERSHIP_LOST, "another leader took over")
 _TIMED_OUT: Final = Failure(FailureCode.TIMEOUT, "the request timed out")
@@ -36,7 +37,9 @@ class Proposals:
         admission: Admission,
         origin: Origin | None,
         emit: Callable[[Output], None],
+        evictions: Evictions,
     ) -> None:
+        self._evictions = evictions
         self._raft = raft
         self._admission = admission
         self._origin = origin
@@ -133,9 +136,11 @@ class Proposals:
     def _complete(self, request: Request, result: object) -> None:
         del self.pending[request.number]
         self._admission.release_applied(request)
-        origin = None if type(result) is bytes else self._origin
-        outcome = result if origin is None else origin.to_client(result)
-        self._emit(RequestCompleted(request.number, outcome, request.context))
+        if type(result) is not bytes:
+            self._evictions.count(result, request.since)
+            if self._origin is not None:
+                result = self._origin.to_client(result)
+        self._emit(RequestCompleted(request.number, result, request.context))
         if not self.pending:
             self.due = inf
 

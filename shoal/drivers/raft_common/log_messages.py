@@ -24,8 +24,10 @@ from raft import (
     SnapshotInstalled,
 )
 from raft.discovery import DiscoveryProblem
-from raft.statemachine import DigestMismatch, Halted, VersionActivated
+from raft.sessions.table import SESSIONS_MAX
+from raft.statemachine import DigestMismatch, Halted, SessionsEvicted, VersionActivated
 from raft.statemachine.reasons import ROLL_BACK
+from raft.statemachine.replicated.control import SESSIONS
 
 logger: Final = logging.getLogger("shoal.raft")
 
@@ -100,6 +102,12 @@ def _recurring(event: object) -> tuple[object, str]:
         case ElectionFailed(term, _, refusals):
             denials = "".join(f"; {id_!r} refused ({why.name.lower()})" for id_, why in refusals)
             return ElectionFailed, f"found no quorum for term {term}{denials}"
+        case SessionsEvicted(limit):
+            return SessionsEvicted, (
+                f"the cluster keeps only {limit} client sessions, so clients evict each other's and"
+                " their commands may fail: set `Settings.sessions_max` above the number of clients"
+                " on every server, and do not hold versions"
+            )
         case SendFailed():
             return type(event.error), f"could not send to {event.to!r}: {event.error!r}"
         case _:
@@ -121,6 +129,8 @@ def _routine(event: object) -> tuple[int, str] | None:
             message += f", and the learners {list(members.learners)}" if members.learners else ""
         case SnapshotInstalled(snapshot):
             message = f"restoring the snapshot at index {snapshot.index}"
+        case VersionActivated(name, version) if name == SESSIONS:
+            message = f"the cluster keeps up to {version * SESSIONS_MAX} client sessions"
         case VersionActivated(name, version):
             message = f"{name} version {version} is active"
     return (level, message) if message else None
