@@ -12,6 +12,14 @@ of these problems:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+
+def name_beside(found: type, wanted: Iterable[type]) -> str:
+    """Return the name of a wrong type, with its module if a wanted type has the same name."""
+    is_ambiguous = any(found.__name__ == each.__name__ for each in wanted)
+    return f"{found.__module__}.{found.__name__}" if is_ambiguous else found.__name__
+
 
 def reduce_error(error: Exception) -> tuple[object, ...]:
     """Pickle or copy an exception without its `__init__`, which may not accept `args`."""

@@ -78,6 +78,9 @@ class Replica(NoShallowCopy):
         self._tokens = Deadlines()
         self.watches = Watches(self._store, watches_max=watches_max)
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}: {self._store._summary()}>"  # noqa: SLF001
+
     @property
     def store(self) -> Store:
         """This replica's data, for stale reads on the thread that applies commands.

@@ -28,6 +28,7 @@ from kvstore.applying.first_time import FirstTime
 from kvstore.applying.mistakes import (
     SUSPECT,
     check_actor,
+    check_config,
     check_text,
     check_types,
     time_error,
@@ -131,8 +132,7 @@ class Store(NoShallowCopy):
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
-        if type(config) is not Config:
-            raise TypeError(f"config must be a Config, not {type(config).__name__}")
+        check_config(config)
         self._state = State(config)
         self._records = self._state.tree.records
         # The first serves reads. A replica's store adds one for its server.
@@ -140,6 +140,13 @@ class Store(NoShallowCopy):
         # This is set to None after the first command that has a `now`.
         self._first_time: FirstTime | None = FirstTime()
         self._pending: list[Change] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Store: {self._summary()}>"
+
+    def _summary(self) -> str:
+        """Describe the state on any thread. The property `state` would complete a deletion."""
+        return f"applied index {self._state.applied}, keys: {len(self._records)}"
 
     # --- the one input
 
@@ -305,6 +312,7 @@ class Store(NoShallowCopy):
         >>> store.config.feature_level, store.applied_index
         (3, 0)
         """
+        check_config(config)
         old = self.state.config
         if not old.feature_level <= config.feature_level <= FEATURE_LEVEL:
             raise ValueError(f"feature_level must be from {old.feature_level} to {FEATURE_LEVEL}")

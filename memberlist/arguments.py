@@ -32,7 +32,10 @@ JUMP_MIN: Final = 1e9
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
     if not isinstance(value, kind):
-        raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
+        wanted, found = kind.__name__, type(value).__name__
+        if wanted == found:  # Each package has a `Config`, for example.
+            wanted, found = f"{kind.__module__}.{wanted}", f"{type(value).__module__}.{found}"
+        raise TypeError(f"{what} must be a {wanted}, not {found}")
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
@@ -61,7 +64,8 @@ def check_seed(seed: Address) -> Address:
         case [str(host), int(port)] if host and 0 < port < 65536:
             return host, port
     raise ValueError(
-        f"expected an address (host, port), not {seed!r}; use `parse_address` for a string"
+        f"expected an address (host, port), not {seed!r}; for a string, use"
+        " `memberlist.parse_address(text, 7946)`, where 7946 is the default port"
     )
 
 

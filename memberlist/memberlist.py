@@ -201,6 +201,14 @@ class Memberlist:
         self._news.announce_alive(own)
         self._start()
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}: {self._summary()}>"
+
+    def _summary(self) -> str:
+        """Describe the state for a `repr`. It reads only single fields, so any thread may call."""
+        state = "left" if self._over else "leaving" if self._core.leaving else "alive"
+        return f"{state}, known members: {len(self._table)}"
+
     def __reduce__(self) -> NoReturn:
         raise TypeError("a Memberlist cannot be copied or pickled")
 

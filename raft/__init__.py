@@ -1,5 +1,8 @@
 """Raft consensus as a sans-I/O state machine: no sockets, disk, clock or threads.
 
+**To replicate a class of your own, start with `raft.statemachine`**: see
+`help(raft.statemachine)`. It builds on `Raft`, and adds results, retries, reads and snapshots.
+
 The calling code (the "driver") provides the transport, the disk and the time. `Raft` implements the
 protocol:
 

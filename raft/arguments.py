@@ -23,6 +23,9 @@ TIME_MAX = 1e12
 #: A step of this many seconds, about 32 years, is taken for a mix of Unix and monotonic time.
 JUMP_MIN = 1e9
 
+#: The arguments whose bytes reach the application's `apply` or `query`.
+_FOR_APPLICATION = ("command", "query", "payload")
+
 Time: TypeAlias = Any
 """An unvalidated time argument.
 
@@ -35,7 +38,19 @@ instead of the descriptive error from `check_time`.
 def check_type(value: object, kind: type, name: str) -> None:
     """Raise `TypeError` if `value`, the argument called `name`, is not an instance of `kind`."""
     if not isinstance(value, kind):
-        raise TypeError(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
+        if kind is bytes:
+            raise not_bytes(value, name)
+        wanted, found = kind.__name__, type(value).__name__
+        if wanted == found:  # Each package has a `Config`, for example.
+            wanted, found = f"{kind.__module__}.{wanted}", f"{type(value).__module__}.{found}"
+        raise TypeError(f"{name} must be a {wanted}, not {found}")
+
+
+def not_bytes(value: object, name: str, advice: str = "") -> TypeError:
+    """Return the error for the argument `name`. `advice` is for a value of no known encoding."""
+    if name in _FOR_APPLICATION and type(value).__module__ == "kvstore.commands":
+        advice = ": encode it with `kvstore.encode_command`"
+    return TypeError(f"{name} must be bytes, not {type(value).__name__}{advice}")
 
 
 def check_time(now: Time) -> float:
@@ -82,7 +97,7 @@ def check_payload(payload: bytes, size_max: int) -> int:
         ProposalDropped: `payload` is larger than `size_max` bytes.
     """
     if type(payload) is not bytes:
-        raise TypeError(f"payload must be bytes, not {type(payload).__name__}: encode the command")
+        raise not_bytes(payload, "payload", ": encode the command")
     if len(payload) > size_max:
         raise ProposalDropped(Drop.TOO_LARGE)
     return len(payload)

@@ -24,7 +24,10 @@ JUMP_MIN: Final = 1e9
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
     if not isinstance(value, kind):
-        raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
+        wanted, found = kind.__name__, type(value).__name__
+        if wanted == found:  # Each package has a `Config`, for example.
+            wanted, found = f"{kind.__module__}.{wanted}", f"{type(value).__module__}.{found}"
+        raise TypeError(f"{what} must be a {wanted}, not {found}")
 
 
 def own_stream(rng: Random, name: str) -> Random:

@@ -181,6 +181,14 @@ class SerfEvents:
         self._membership.start()
         self._offer_rejoin(recovered)
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}: {self._summary()}>"
+
+    def _summary(self) -> str:
+        """Describe the state for a `repr`. It reads only single fields, so any thread may call."""
+        state = "stopped" if self._stopped else "leaving" if self._core.leaving else "alive"
+        return f"{state}, known members: {len(self._table)}"
+
     def __copy__(self) -> NoReturn:
         raise TypeError("a shallow copy of SerfEvents would share its state with the original")
 

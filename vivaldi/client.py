@@ -60,12 +60,20 @@ class Client:
         self.config = Config() if config is None else config
         for value, kind, name in ((self.config, Config, "config"), (rng, Random, "rng")):
             if not isinstance(value, kind):
-                raise TypeError(f"{name} must be a {kind.__name__}, not {type(value).__name__}")
+                wanted, found = kind.__name__, type(value).__name__
+                if wanted == found:  # Each package has a `Config`.
+                    wanted = f"{kind.__module__}.{wanted}"
+                    found = f"{type(value).__module__}.{found}"
+                raise TypeError(f"{name} must be a {wanted}, not {found}")
         self.stats = Stats()
         rule = SerfRule if self.config.profile is Profile.SERF else SteadyRule
         self._rule: SerfRule | SteadyRule = rule(self.config, rng, self.stats)
         self._dimensions = self.config.dimensions
         self._space = self.config.space
+
+    def __repr__(self) -> str:
+        error = self._rule.coordinate.error
+        return f"<{type(self).__name__}: {self._dimensions} dimensions, error {error:.2f}>"
 
     def __copy__(self) -> NoReturn:
         raise TypeError("a shallow copy of Client would share its state with the original")

@@ -18,6 +18,8 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 import attrs
 
 from kvstore.commands import Keep
+from kvstore.config import Config
+from kvstore.errors import name_beside
 from kvstore.refusals import Malformed, TxnFailed
 
 #: Refusals that a value of the wrong type can cause.
@@ -39,7 +41,7 @@ def check_types(command: object) -> None:
         value, types = getattr(command, name), _types(hint)
         if type(value) not in types:
             wanted = " or ".join(_NAMES.get(each, each.__name__) for each in types)
-            found = _NAMES.get(type(value), type(value).__name__)
+            found = _NAMES.get(type(value)) or name_beside(type(value), types)
             advice = "".join(_ADVICE.get((type(value), each), "") for each in types)
             if name in ("ttl", "lock_delay"):
                 advice = ": pass milliseconds, such as kvstore.seconds(30)"
@@ -56,6 +58,12 @@ def check_types(command: object) -> None:
 def check_text(name: str, text: object) -> None:
     if type(text) is not str:
         raise TypeError(f"{name} must be a string, not {type(text).__name__}")
+
+
+def check_config(config: object) -> None:
+    if type(config) is not Config:
+        found = name_beside(type(config), [Config])
+        raise TypeError(f"config must be a {'kvstore.' if '.' in found else ''}Config, not {found}")
 
 
 def check_actor(actor: object) -> None:

@@ -19,7 +19,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 import attrs
 
 from kvstore.codec.packing import pack_list, pack_short_list, unpack_list, unpack_short_list
-from kvstore.errors import DecodeError
+from kvstore.errors import DecodeError, name_beside
 
 Value = TypeVar("Value")
 
@@ -211,7 +211,8 @@ class Form(Generic[Value]):
     def _learn_writable(self, shape: tuple[type, ...]) -> tuple[tuple[int, Writer], ...]:
         for field, found in zip(self._fields, shape, strict=False):
             if found not in field.types:
-                raise TypeError(f"{self._name}.{field.name} cannot be of type {found.__name__}")
+                name = name_beside(found, field.types)
+                raise TypeError(f"{self._name}.{field.name} cannot be of type {name}")
         if len(self._writable) >= _SHAPES_MAX:
             self._writable.clear()
         conversions = tuple(

@@ -153,6 +153,9 @@ class Groups(NoShallowCopy, Generic[M]):
         elif (host, storage, make, now) != (None,) * 4:
             raise TypeError("pass all of `host`, `storage`, `make` and `now`, or none of them")
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._replicas.host!r}: groups: {len(self._groups)}>"
+
     def __getstate__(self) -> object:
         if self._replicas.is_managed:
             raise TypeError("Groups cannot be copied or pickled, because `make` uses its storage")

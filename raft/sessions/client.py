@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raft.arguments import not_bytes
 from raft.copying import NoShallowCopy
 from raft.errors import RaftError
 from raft.sessions.requests import OUTSTANDING_MAX, encode_command, encode_run
@@ -85,7 +86,7 @@ class ClientSession(NoShallowCopy):
                 in flight by `outstanding_max` or more.
         """
         if not isinstance(payload, bytes):
-            raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
+            raise not_bytes(payload, "payload")
         serial, acknowledged = self._next, self._acknowledged
         if serial >= acknowledged + self._outstanding_max:
             raise SessionFull(acknowledged)

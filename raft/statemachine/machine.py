@@ -19,7 +19,15 @@ from typing import Any, ClassVar, Final
 
 from attrs import evolve
 
-from raft.arguments import JUMP_MIN, TIME_MAX, check_change, check_payload, check_type, later_time
+from raft.arguments import (
+    JUMP_MIN,
+    TIME_MAX,
+    check_change,
+    check_payload,
+    check_type,
+    later_time,
+    not_bytes,
+)
 from raft.config import Config
 from raft.copying import NoShallowCopy
 from raft.entries import Entries, LogId
@@ -258,6 +266,15 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._bootstrap(initial, state, status)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.raft.id!r}: {self._summary()}>"
+
+    def _summary(self) -> str:
+        """Describe the state for a `repr`. It reads only single fields, so any thread may call."""
+        raft = self.raft
+        role = "failed" if self.pump_state.failure is not None else raft.role.value
+        return f"{role} in term {raft.term}, applied index {self.applied_index}"
 
     def _bootstrap(
         self, members: Configuration, state: InitialState | None, status: ReplicaStatus
@@ -1244,7 +1261,7 @@ def _nonces(raft: Raft, rng: Random, now: float) -> Random:
 
 def _check_bytes(value: object, name: str) -> None:
     if type(value) is not bytes:
-        raise TypeError(f"{name} must be bytes, not {type(value).__name__}")
+        raise not_bytes(value, name)
 
 
 def _too_many(message: str) -> ProposalDropped:

@@ -51,12 +51,20 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
     # The entry that adds this server takes effect only once it has been received and applied.
     may_be_joining = raft.leader is not None or raft.applied_index < raft.commit_index
     if not may_be_joining and raft.id not in raft.configuration.members:
-        reason += f", and {raft.id!r} has not joined a Raft cluster{advice}"
+        reason += f", and {raft.id!r} has not joined a Raft cluster{advice}{if_renamed(raft)}"
     elif raft.last_index < raft.configuration.bootstrap_index:
         reason += ", and this server has only a part of the initial state: start one that has it"
     elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
         reason += f", and the leader has yet to commit {leader.backlog_size} bytes"
     return Failure(FailureCode.TIMEOUT, reason)
+
+
+def if_renamed(raft: Raft) -> str:
+    """Return a clause with advice for a server whose log lists only other servers, or ""."""
+    members = raft.configuration.members
+    if not members or raft.id in members:
+        return ""
+    return f"; its log lists only {sorted(members)}: if it was renamed, give it its old name"
 
 
 def shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:

@@ -22,6 +22,7 @@ from shoal.drivers.shared import (
     Machine,
     Tried,
     bind,
+    describe,
     local_address,
     seen_from,
     unsent_datagrams,
@@ -71,6 +72,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._server: asyncio.Server | None = None
         self._writers: dict[int, asyncio.StreamWriter] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
+
+    def __repr__(self) -> str:
+        return describe(self, is_closed=self._is_over)
 
     @classmethod
     async def start(

@@ -141,6 +141,14 @@ class GossipDiscovery:
         self._leave_finished = asyncio.Event()
         self._has_run = False
 
+    def __repr__(self) -> str:
+        driver = self._driver
+        if driver is None:
+            return f"<{type(self).__name__}: not running>"
+        return (
+            f"<{type(self).__name__} {driver.machine._name!r}: {driver.machine.events._summary()}>"
+        )
+
     @asynccontextmanager
     async def run(self, server: RaftDriver[Any]) -> AsyncIterator[Self]:
         """Gossip under the server's name during an `async with` block, without waiting for a seed.

@@ -93,6 +93,10 @@ class RaftClient:
         self._quiet_until = -inf
         self._is_closed = False
 
+    def __repr__(self) -> str:
+        state = "closed" if self._is_closed else f"open, pending commands: {len(self._pending)}"
+        return f"<{type(self).__name__}: {state}>"
+
     async def __aenter__(self) -> Self:
         """Return the client."""
         return self

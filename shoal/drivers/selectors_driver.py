@@ -27,6 +27,7 @@ from shoal.drivers.shared import (
     Machine,
     Tried,
     bind,
+    describe,
     local_address,
     seen_from,
     unsent_datagrams,
@@ -139,6 +140,9 @@ class Driver(Generic[_M]):
         except BaseException:
             self.close()
             raise
+
+    def __repr__(self) -> str:
+        return describe(self, is_closed=self._is_closed)
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call `method(*args, now, **options)`, handle all outputs, and return the result.

@@ -217,6 +217,15 @@ def seen_from(bound: Address, to: Address) -> Address:
     return (f"::ffff:{to[0]}", to[1]) if ":" in bound[0] and ":" not in to[0] else to
 
 
+def describe(driver: Any, *, is_closed: bool) -> str:
+    """Return a driver's `repr`, without that of its state machine, which may be the user's."""
+    kind, (host, port) = type(driver), driver.address
+    where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    state = "closed" if is_closed else "running"
+    name = f"{kind.__module__.rpartition('.')[2]}.{kind.__name__}"
+    return f"<{name} of {type(driver.machine).__name__} at {where}: {state}>"
+
+
 def local_address(bound: socket.socket) -> Address:
     """Return the host and port that a socket is bound to, without the IPv6 flow and scope IDs."""
     host, port = bound.getsockname()[:2]

@@ -29,6 +29,7 @@ from shoal.drivers.shared import (
     Machine,
     Tried,
     bind,
+    describe,
     local_address,
     seen_from,
     unsent_datagrams,
@@ -145,6 +146,9 @@ class Driver(Generic[_M]):
         self._begin(self._receive)
         self._begin(self._accept)
         self._owner.start()
+
+    def __repr__(self) -> str:
+        return describe(self, is_closed=self._stopped.is_set())
 
     def ask(self, question: Callable[[_M], _T]) -> _T:
         """Run `question(machine)` on the state machine's thread, and return the result.

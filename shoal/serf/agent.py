@@ -22,6 +22,7 @@ import memberlist
 import serfevents
 import vivaldi
 from memberlist import Address, Keyring, MemberJoined, Memberlist, MemberState, Node
+from memberlist.arguments import check_type
 from memberlist.callbacks import check_plain, check_plain_methods, is_true
 from serfevents import (
     KeyChange,
@@ -155,6 +156,11 @@ class SerfAgent(Routing):
         check_plain(accept, "accept")
         check_plain(accept_merge, "accept_merge")
         check_plain(hears, "hears")
+        check_type(config, memberlist.Config, "config")
+        if events is not None:
+            check_type(events, serfevents.Config, "events")
+        if coordinates is not None:
+            check_type(coordinates, vivaldi.Config, "coordinates")
         super().__init__(now, keyring, stores_keys=stores_keys)
         if address in (None, (name, 0)) and hears is not _accept_all:
             raise ValueError(
@@ -210,6 +216,9 @@ class SerfAgent(Routing):
             if node.name != name:  # this member's own state is newer
                 self._report_member(MemberJoined(node))
         self._route()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}: {self.events._summary()}>"  # noqa: SLF001
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a SerfAgent cannot be copied or pickled")

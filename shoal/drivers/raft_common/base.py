@@ -163,6 +163,20 @@ class BaseDriver(ABC, Generic[_R]):
         self._cancelling = 0  # the owner's count of cancellations when it entered the block
         self._stopping = asyncio.Lock()
 
+    def __repr__(self) -> str:
+        runner = self._runner
+        if runner is not None and runner.is_stopped:
+            state = "stopped" if runner.failure is None else "failed"
+        elif runner is None or self._supervisor is None:
+            state = "not started"
+        else:
+            state = "stopping" if self._is_leaving else self._summary(runner)
+        return f"<{type(self).__name__} {self.name!r}: {state}>"
+
+    @abstractmethod
+    def _summary(self, runner: _R) -> str:
+        """Describe the running driver for its `repr`, on any thread."""
+
     @abstractmethod
     async def stop(self) -> None: ...
 
