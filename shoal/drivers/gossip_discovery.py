@@ -143,11 +143,8 @@ class GossipDiscovery:
 
     def __repr__(self) -> str:
         driver = self._driver
-        if driver is None:
-            return f"<{type(self).__name__}: not running>"
-        return (
-            f"<{type(self).__name__} {driver.machine._name!r}: {driver.machine.events._summary()}>"
-        )
+        state = "not running" if driver is None else repr(driver.machine)
+        return f"<{type(self).__name__}: {state}>"
 
     @asynccontextmanager
     async def run(self, server: RaftDriver[Any]) -> AsyncIterator[Self]:
