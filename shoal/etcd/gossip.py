@@ -27,9 +27,9 @@ from shoal.errors import CannotStart, describe_os_error
 from shoal.etcd.settings import Settings
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
+from shoal.net.certificates import Certificates, FileCertificates
 from shoal.net.listeners import close_listener
-from shoal.node.wire.certificates import Certificates, FileCertificates
-from shoal.node.wire.tls import HELLO, TlsStream
+from shoal.net.tls import HELLO, TlsStream
 from shoal.serf.files import FileError, read_keyring, write_keyring
 
 LOGGER = logging.getLogger("shoal.etcd")

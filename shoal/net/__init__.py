@@ -1,1 +1,1 @@
-"""Local addresses, address formatting, socket creation, connection limits and subprocess pipes."""
+"""Local addresses, address formatting, sockets, TLS, connection limits and subprocess pipes."""

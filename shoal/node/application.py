@@ -9,11 +9,11 @@ from memberlist import Keyring
 from raft.discovery.roster import Roster
 from shoal.drivers.asyncio_driver import Driver
 from shoal.member.application import Application
+from shoal.net.certificates import Certificates, KeyCertificates
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.server.gateway import GatewayDriver
 from shoal.node.state.replica import Replica
-from shoal.node.wire.certificates import Certificates, KeyCertificates
 from shoal.node.wire.responses import Answer, Refused
 
 # ruff: noqa: ARG002 - the arguments are for subclasses

@@ -25,6 +25,7 @@ from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
 from shoal.member.options import Profile, check_request_timeout, warn_of_unused_key
 from shoal.member.seeds import Seeds
+from shoal.net.certificates import Files
 from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
@@ -39,7 +40,6 @@ from shoal.node.readiness import why_not_ready
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.state.replica import Replica
 from shoal.node.wire.batches import Batching
-from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
 from shoal.parsing.arguments import Keys

@@ -19,6 +19,7 @@ from shoal.member.list_remote import list_remote_members
 from shoal.member.platform import Platform
 from shoal.member.remote_member import RemoteMember, decode_member
 from shoal.net.addresses import format_address
+from shoal.net.certificates import Certificates
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import ServerOptions
@@ -28,7 +29,6 @@ from shoal.node.server.log_writer import InlineLogWriter, LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.server.store_directory import open_store
 from shoal.node.state.replica import CannotRestore, Replica
-from shoal.node.wire.certificates import Certificates
 from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 #: The errors of `bind` that concern the port rather than the host address.

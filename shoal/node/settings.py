@@ -11,9 +11,9 @@ from attrs import field, fields_dict, frozen
 
 import raft
 from shoal.member.options import check_count, check_port, check_request_timeout
+from shoal.net.certificates import Certificates, Pair, read_tls
 from shoal.node.objects.definition import ServerDefinition, define_all
 from shoal.node.state.limits import Limits
-from shoal.node.wire.certificates import Certificates, Pair, read_tls
 from shoal.node.wire.framing import clamp_to_frame_size
 
 #: The default timeout of a store request, in seconds.

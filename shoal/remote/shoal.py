@@ -21,6 +21,7 @@ from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
 from shoal.net.race import STAGGER, AllFailed, addresses_of, race
+from shoal.net.tls import TlsStream
 from shoal.node.client.backoff import Backoff
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
@@ -32,7 +33,6 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import encode_skip
 from shoal.node.wire.status import STATUS_REQUEST, decode_absent, decode_status, has_servers
-from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
 from shoal.remote.url import Url
@@ -335,7 +335,7 @@ def _encrypting(keyring: Keyring, tls: Tls) -> Callable[[], TlsStream | None]:
     if not keyring and tls is None:
         return lambda: None
     # Import lazily, because importing `cryptography` takes longer than a short command.
-    from shoal.node.wire.certificates import ClientCertificates, read_tls  # noqa: PLC0415
+    from shoal.net.certificates import ClientCertificates, read_tls  # noqa: PLC0415
 
     if tls is not None:
         return read_tls(tls, serves=False).connecting

@@ -13,10 +13,10 @@ import serfevents
 from shoal.engine.public import arguments_of, renamed_argument
 from shoal.member.options import Profile
 from shoal.member.seeds import Seeds
+from shoal.net.certificates import Files
 from shoal.node import node
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.settings import REQUEST_TIMEOUT
-from shoal.node.wire.certificates import Files
 from shoal.node.wire.status import ClusterStatus
 from shoal.parsing.arguments import Keys
 from shoal.sync.member import MemberMethods

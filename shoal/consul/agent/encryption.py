@@ -12,9 +12,9 @@ from typing import TypeAlias
 
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
-from shoal.node.wire.authority import certify, trust
-from shoal.node.wire.certificates import mutual_contexts
-from shoal.node.wire.tls import TlsStream
+from shoal.net.authority import certify, trust
+from shoal.net.certificates import mutual_contexts
+from shoal.net.tls import TlsStream
 
 #: A function that returns the current gossip keys, with the primary key first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]

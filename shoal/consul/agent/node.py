@@ -26,12 +26,12 @@ from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
+from shoal.net.certificates import Certificates
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.node.core import NodeCore
 from shoal.node.embedded import EmbeddedNode
 from shoal.node.platform import InlinePlatform
-from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.responses import Answer
 
 #: The version of Consul that agents announce.

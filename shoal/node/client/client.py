@@ -27,6 +27,7 @@ from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
 from shoal.net.addresses import format_address
+from shoal.net.tls import TlsStream
 from shoal.node.admission import Admission
 from shoal.node.client.backoff import Backoff
 from shoal.node.client.batch import Batch, next_batch
@@ -50,7 +51,6 @@ from shoal.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, 
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Gone, Retry
-from shoal.node.wire.tls import TlsStream
 
 if TYPE_CHECKING:
     from shoal.node.server.server import StoreServer

@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeAlias
 
 from memberlist import Address
 from shoal.engine.deadlines import DeadlineClock, Timer
+from shoal.net.tls import TlsStream
 from shoal.node.client.request import Unsent
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.capabilities import (
@@ -27,7 +28,6 @@ from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_part, decode_reply, encode_request
 from shoal.node.wire.responses import Answer, Done, Refused, Retry
-from shoal.node.wire.tls import TlsStream
 
 #: Seconds between two checks of a connection that has pending requests. After an interval without
 #: data, the client sends a `PING`. After a second such interval, it closes the connection.

@@ -16,6 +16,7 @@ from memberlist import Address, NodeState
 from raft.messages import Heartbeat, HeartbeatResponse, Message
 from shoal import timeouts
 from shoal.net.addresses import format_address
+from shoal.net.tls import TlsStream
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.wire.connection import (
@@ -28,7 +29,6 @@ from shoal.node.wire.connection import (
 )
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import Hello, encode_hello
-from shoal.node.wire.tls import TlsStream
 
 #: Seconds for which a server's store port must be unreachable before a warning is logged. This time
 #: is long enough for gossip to suspect a crashed server. No warning is logged for a suspected

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.node.wire.certificates import Certificates
+from shoal.net.certificates import Certificates
+from shoal.net.tls import HELLO, TlsStream
 from shoal.node.wire.framing import WireError
-from shoal.node.wire.tls import HELLO, TlsStream
 
 
 class TlsPolicy:

@@ -28,6 +28,7 @@ from shoal.member.core import MemberCore
 from shoal.member.log_messages import MemberLogger
 from shoal.member.platform import Driven
 from shoal.member.remote_member import RemoteMember
+from shoal.net.certificates import Certificates
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
@@ -41,7 +42,6 @@ from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.state.replica import Replica
-from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
 from shoal.storage.log_directory import LogDirectory

@@ -19,9 +19,9 @@ import shoal
 from kvstore import Get
 from kvstore.codec.codec import encode_command
 from memberlist import Address
+from shoal.net.authority import _authority, _signed_by, _text
+from shoal.net.certificates import FileCertificates, KeyCertificates
 from shoal.node.server import limiter
-from shoal.node.wire.authority import _authority, _signed_by, _text
-from shoal.node.wire.certificates import FileCertificates, KeyCertificates
 from shoal.node.wire.framing import FrameParser
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 from tests.support.certificates import Authority
