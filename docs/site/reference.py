@@ -59,7 +59,7 @@ MODULES = {
     "vivaldi.testing": "Simulation",
     "vivaldi.measured": "",
     "shoal.drivers": (
-        "RaftDriver CallTransport RaftClient GossipDiscovery RequestError ServerStatus"
+        "RaftDriver TcpTransport CallTransport RaftClient GossipDiscovery RequestError ServerStatus"
         " GroupsDriver HostStatus GroupStatus"
     ),
     "shoal.drivers.asyncio_driver": "Driver",
@@ -162,7 +162,7 @@ SHADOWED = {
 CONSTRUCTED = (
     *("CallTransport", "DriverCoordinator", "GossipDiscovery", "RaftClient", "StoreLimits"),
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
-    *("Distribution", "GroupsDriver", "Recorder", "SerfSnapshot"),
+    *("Distribution", "GroupsDriver", "Recorder", "SerfSnapshot", "TcpTransport"),
 )
 
 #: The classes of the five packages whose instances come only from a function or another object.

@@ -1,15 +1,15 @@
 """Drivers, which run a state machine on an event loop or on threads.
 
 `RaftDriver` runs a replicated application on asyncio, and `RaftClient` calls it from outside the
-cluster. `CallTransport` carries its messages, and `GossipDiscovery` finds its servers.
-`GroupsDriver` runs many Raft groups on one host.
+cluster. `TcpTransport` or `CallTransport` carries its messages, and `GossipDiscovery` finds its
+servers. `GroupsDriver` runs many Raft groups on one host.
 `asyncio_driver`, `selectors_driver` and `threads_driver` run a gossip state machine on UDP and TCP.
 A gossip driver of your own can reuse their `resolver`, which looks up host names, and `shared`,
 which binds the sockets.
 """
 
-# The internal modules: `retirement` completes `GossipDiscovery.retire`, and `raft_common` serves
-# both Raft drivers.
+# The internal modules: `retirement` completes `GossipDiscovery.retire`, `raft_common` serves
+# both Raft drivers, and `transports` both transports.
 
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from shoal.drivers.raft_common.errors import RequestError
     from shoal.drivers.raft_driver.driver import RaftDriver
     from shoal.drivers.raft_driver.status import ServerStatus
+    from shoal.drivers.tcp_transport.transport import TcpTransport
 
 __all__ = [
     "CallTransport",
@@ -34,6 +35,7 @@ __all__ = [
     "RaftDriver",
     "RequestError",
     "ServerStatus",
+    "TcpTransport",
 ]
 
 _HOMES = {
@@ -46,6 +48,7 @@ _HOMES = {
     "RaftDriver": "raft_driver.driver",
     "RequestError": "raft_common.errors",
     "ServerStatus": "raft_driver.status",
+    "TcpTransport": "tcp_transport.transport",
 }
 
 

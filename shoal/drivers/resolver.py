@@ -1,4 +1,4 @@
-"""Resolves the host names of seeds for a gossip driver, without blocking the driver.
+"""Resolves host names for a gossip driver or a transport, without blocking it.
 
 A timeout does not end a look-up. During a DNS outage, retries in an event loop's executor would
 fill it, and delay the program's own jobs and its exit.
@@ -67,7 +67,7 @@ class Resolver:
         previous = self._errors.get(address)
         error = self._errors[address] = f"cannot resolve {address[0]!r}: {cause}"
         if error != previous:
-            _LOGGER.warning("gossip: %s", error)
+            _LOGGER.warning("%s", error)
 
     def _look_up(self, address: Address) -> None:
         found = []

@@ -13,14 +13,17 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator
 from hashlib import sha256
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 VERSION: Final = 1
 #: The smallest limit of a body's size.
 SIZE_MIN: Final = 1024
+#: The first byte of a body that is not one bare message.
+MARKER: Final = b"\xc1"
+#: The size of a peer's queue: twice the default of `Config.inflight_size_max`.
+QUEUE_BYTES_MAX: Final = 32 << 20
 
-_MARKER: Final = b"\xc1"
 _EDGE: Final = 128
 _BLOCK: Final = 512
 _HEADER: Final = Struct(">cBI")
@@ -33,9 +36,11 @@ _URGENT_BYTES_MAX: Final = 1 << 20
 #: The records of one body; more than a full queue of urgent messages.
 _RECORDS_MAX: Final = 10_000
 
+_Key: TypeAlias = tuple[str, bytes]
+
 
 class MalformedBody(ValueError):
-    """A body is damaged, or has an unknown version."""
+    """A body is damaged, has an unknown version, or is part of too large a message."""
 
 
 class Part(NamedTuple):
@@ -78,7 +83,7 @@ def _count_blocks(message: bytes) -> int:
 
 def encode_body(parts: list[Part]) -> bytes:
     records = b"".join(map(Part.encode, parts))
-    return _HEADER.pack(_MARKER, VERSION, crc32(records)) + records
+    return _HEADER.pack(MARKER, VERSION, crc32(records)) + records
 
 
 class SendQueue:
@@ -152,12 +157,15 @@ class Reassembler:
     def __init__(self, bytes_max: int) -> None:
         self.size = 0
         self._bytes_max = bytes_max
-        # By digest, the time of the last fragment and the blocks; oldest first.
-        self._incomplete: OrderedDict[bytes, tuple[float, dict[int, bytes]]] = OrderedDict()
+        # By sender and digest, the time of the last fragment and the blocks; oldest first.
+        self._incomplete: OrderedDict[_Key, tuple[float, dict[int, bytes]]] = OrderedDict()
 
-    def receive(self, body: bytes, now: float) -> Iterator[bytes]:
-        """Yield the messages that a body completes, or raise `MalformedBody`."""
-        if not body.startswith(_MARKER):
+    def receive(self, body: bytes, now: float, sender: str = "") -> Iterator[bytes]:
+        """Yield the messages that a body completes, or raise `MalformedBody`.
+
+        `sender` separates the messages of peers that send equal blocks at the same time.
+        """
+        if not body.startswith(MARKER):
             yield body
             return
         for kind, data in _records(body):
@@ -165,17 +173,23 @@ class Reassembler:
                 yield data
             elif kind != _SPLIT or len(data) <= _FRAGMENT.size:
                 raise MalformedBody(f"a record of kind {kind} and {len(data)} bytes is invalid")
-            elif message := self._add(data, now):
+            elif message := self._add(data, now, sender):
                 yield message
 
     def expire(self, before: float) -> None:
         """Drop the messages whose last fragment arrived before this time."""
-        for digest in [digest for digest, (at, _) in self._incomplete.items() if at < before]:
-            self._remove(digest)
+        for key in [key for key, (at, _) in self._incomplete.items() if at < before]:
+            self._remove(key)
 
-    def _add(self, fragment: bytes, now: float) -> bytes | None:
+    def _add(self, fragment: bytes, now: float, sender: str) -> bytes | None:
         digest, count, first, head, tail = _FRAGMENT.unpack_from(fragment)
-        blocks = self._remove(digest) if digest in self._incomplete else {}
+        if count > (count_max := self._bytes_max // (_BLOCK + _OVERHEAD)):
+            raise MalformedBody(
+                f"a message of {count * _BLOCK} bytes exceeds the limit of {count_max * _BLOCK}:"
+                " give every server the same `payload_size_max`"
+            )
+        key = sender, digest
+        blocks = self._remove(key) if key in self._incomplete else {}
         for number, at in enumerate(range(_FRAGMENT.size, len(fragment), _BLOCK), first):
             blocks[number] = fragment[at : at + _BLOCK]
         if len(blocks) >= count:
@@ -183,14 +197,14 @@ class Reassembler:
             if sha256(memoryview(message)[_EDGE:-_EDGE]).digest() != digest:
                 raise MalformedBody("the fragments of a message do not match its digest")
             return message
-        self._incomplete[digest] = now, blocks
+        self._incomplete[key] = now, blocks
         self.size += _memory(blocks)
         while self.size > self._bytes_max:
             self._remove(next(iter(self._incomplete)))
         return None
 
-    def _remove(self, digest: bytes) -> dict[int, bytes]:
-        _, blocks = self._incomplete.pop(digest)
+    def _remove(self, key: _Key) -> dict[int, bytes]:
+        _, blocks = self._incomplete.pop(key)
         self.size -= _memory(blocks)
         return blocks
 

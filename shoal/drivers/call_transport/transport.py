@@ -9,16 +9,22 @@ from contextlib import asynccontextmanager, suppress
 from logging import WARNING
 from math import inf
 from threading import Lock, get_ident
-from typing import Any, Final
+from typing import Final
 
 from raft.arguments import check_type
 from raft.codec import split_urgent
 from shoal import timeouts
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
-from shoal.drivers.groups_driver.driver import GroupsDriver
 from shoal.drivers.raft_common.log_messages import ServerLog
-from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.drivers.transports import (
+    ALREADY_RUNNING,
+    NOT_RUNNING,
+    Server,
+    config_of,
+    finish,
+    reassembly_bytes_max,
+)
 
 #: Election timeouts after which an unused link or an incomplete message is dropped.
 _IDLE: Final = 20
@@ -28,7 +34,6 @@ _WAITING_BYTES_MAX: Final = 32 << 20
 _WAITING_SIZE_MIN: Final = 4096
 #: Seconds for which bodies may arrive before `run` without a warning.
 _EARLY_MAX: Final = 5
-_NOT_RUNNING: Final = "the transport is not running: use `async with transport.run(server)`"
 _BACKLOG_FULL: Final = "dropping bodies from other threads, because 32 MiB wait for the event loop"
 
 
@@ -77,25 +82,21 @@ class CallTransport:
             raise ValueError(f"size_max must be at least {SIZE_MIN}, not {size_max}")
         self._call = call
         self._size_max = size_max
-        self._server: RaftDriver[Any] | GroupsDriver[Any] | None = None
+        self._server: Server | None = None
         self._links: dict[str, Link] = {}
         self._run_deadline: float | None = None
         self._waiting_lock = Lock()
 
     @asynccontextmanager
-    async def run(self, server: RaftDriver[Any] | GroupsDriver[Any]) -> AsyncIterator[None]:
+    async def run(self, server: Server) -> AsyncIterator[None]:
         """Carry the messages of `server`: `async with transport.run(server), server`.
 
         Leaving the block stops the server if it still runs, and sends its last messages for up to
         an election timeout. Close your client and your endpoint afterwards.
         """
-        if not isinstance(server, RaftDriver | GroupsDriver):
-            raise TypeError(
-                f"server must be a RaftDriver or a GroupsDriver, not {type(server).__name__}"
-            )
+        config = config_of(server)
         if self._server is not None:
-            raise RuntimeError("the transport is already running: create one for each server")
-        _, config, _ = server.constructed_with()
+            raise RuntimeError(ALREADY_RUNNING)
         self._loop = asyncio.get_running_loop()
         self._thread = get_ident()
         self._waiting: list[bytes] = []
@@ -104,8 +105,7 @@ class CallTransport:
         self._settings = LinkSettings(
             self._call, self._size_max, config.election_timeout, self._log
         )
-        largest = max(config.payload_size_max, config.append_size_max, 8 << 20)
-        self._reassembler = Reassembler(8 * largest)
+        self._reassembler = Reassembler(reassembly_bytes_max(config))
         self._server = server
         self._run_deadline = inf
         self._sweep()
@@ -114,16 +114,14 @@ class CallTransport:
         finally:
             with timeouts.shield_from_anyio():
                 try:
-                    with suppress(RuntimeError):  # The server has not started.
-                        await server.stop()
-                    await self._flush()
+                    await finish(server, self._is_delivering)
                 finally:
                     await self._close()
 
     def send(self, name: str, data: bytes) -> None:
         """Queue a message for a server. Pass this method to the driver as `send`."""
         if self._server is None:
-            raise RuntimeError(_NOT_RUNNING)
+            raise RuntimeError(NOT_RUNNING)
         if (link := self._links.get(name)) is None:
             link = self._links[name] = Link(name, self._settings)
         for message, is_urgent in split_urgent(data):
@@ -156,7 +154,7 @@ class CallTransport:
             self._run_deadline = time.monotonic() + _EARLY_MAX
         elif time.monotonic() > self._run_deadline:
             self._run_deadline = inf
-            ServerLog("CallTransport").write(WARNING, f"dropping bodies, because {_NOT_RUNNING}")
+            ServerLog("CallTransport").write(WARNING, f"dropping bodies, because {NOT_RUNNING}")
 
     def _pass_to_loop(self, body: bytes) -> None:
         with self._waiting_lock:
@@ -186,12 +184,8 @@ class CallTransport:
                 self._links.pop(name).close()
         self._sweeper = self._loop.call_later(idle / 4, self._sweep)
 
-    async def _flush(self) -> None:
-        timeout = self._settings.election_timeout
-        with suppress(TimeoutError):
-            async with timeouts.timeout(timeout):
-                while any(link.is_delivering for link in self._links.values()):  # noqa: ASYNC110
-                    await asyncio.sleep(timeout / 200)
+    def _is_delivering(self) -> bool:
+        return any(link.is_delivering for link in self._links.values())
 
     async def _close(self) -> None:
         self._server = None

@@ -167,7 +167,7 @@ def test_a_join_names_the_seed_that_does_not_resolve(start, outage, caplog):
         rejected, finished = member.events[-2:]
         assert (rejected.reason, rejected.detail) == ("unreachable", error)
         assert finished.seeds[0].reason == error
-    assert caplog.messages == [f"gossip: {error}"]
+    assert caplog.messages == [error]
 
     outage.side_effect = lambda _, *args, **options: socket.getaddrinfo(IPS[0], *args, **options)
     assert join(member) == (1, 1)

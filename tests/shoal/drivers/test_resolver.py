@@ -85,5 +85,5 @@ def test_a_thread_that_cannot_start_fails_only_that_look_up(monkeypatch, caplog)
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("no thread")))
         assert [resolver.start(SEED).result(0) for _ in range(2)] == [[], []]
-    assert caplog.messages == ["gossip: cannot resolve 'seed.test': no thread"]
+    assert caplog.messages == ["cannot resolve 'seed.test': no thread"]
     assert resolver.start(SEED).result(TIMEOUT) == [("127.0.0.1", 7946)]
