@@ -115,4 +115,5 @@ class InlineStateMachine(ReplicatedStateMachine, Generic[A_co]):
             assert self._files is not None
             self.snapshot_chunk_read(output, self._files.read_chunk(output), self.now)
         else:
+            self._log_tasks.busy_since = self.now  # `now` cannot show how long the task takes.
             self.finished(output, self.applier.run(output), self.now)

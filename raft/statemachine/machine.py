@@ -179,8 +179,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         first_index: Log indexes start above this value, and above those of a backup.
         initial_version: The version of a snapshot, if the application supports several.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
-            given, the function is called instead of `Settings.is_snapshot_due`, with the same
-            arguments.
+            given, the function replaces the policy of `settings`. It takes the arguments of
+            `Settings.is_snapshot_due`.
         status: The result of `Applier.status()`. Required if the application has
             `supported_versions`, `time_from_version`, `state_digest`, `backup_restored` or
             `urgent_prefixes`.
@@ -254,7 +254,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._forwarded_requests = Forwarded(
             raft, admission, origin, emit, evictions, self._outbox, nonces
         )
-        self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
+        self._snapshots = Snapshots(raft, emit, settings, snapshot_due, now)
         self._monitor = Monitor(raft, emit, settings.digest_interval, settings.sessions_max)
         self._membership = Membership(
             raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
@@ -393,7 +393,7 @@ class ReplicatedStateMachine(NoShallowCopy):
                     if (origin := self._origin) is not None:
                         output.message.origin = origin.value or origin.stamp
                 elif type(output) is EntriesCommitted:
-                    self._log_tasks.apply(output.entries)
+                    self._log_tasks.apply(output.entries, self.now)
                 elif type(output) is Persist:
                     if self._admission.count:
                         self._admission.on_persist(output.seq, self.now)
@@ -548,7 +548,9 @@ class ReplicatedStateMachine(NoShallowCopy):
         except ValueError:
             self.raft.snapshot_failed(request.header.to, now, damaged=True)
 
-    def finished(self, task: Task, result: Any, now: float) -> None:
+    def finished(
+        self, task: Task, result: Any, now: float, *, duration: float | None = None
+    ) -> None:
         """Report that the application has run an `Apply`, `Query`, `TakeSnapshot` or `Restore`.
 
         Args:
@@ -556,33 +558,38 @@ class ReplicatedStateMachine(NoShallowCopy):
             result: The value that `Applier.run` returned for the task. For a `TakeSnapshot`, pass
                 the exception that it raised to keep the log and get a new task at once.
             now: The current time.
+            duration: The seconds that an `Apply` took, from which the server estimates the time of
+                a restart; see `Settings.snapshot_entries`. By default, it is inferred from `now`.
 
         Raises:
             ValueError: The task was already reported, or the task is an `Apply` and an earlier
-                `Apply` or `Restore` has not been reported yet.
+                `Apply` or `Restore` has not been reported yet, or `duration` is negative.
             TypeError: `task` is not a `Task`, or the result of an `Apply` or `TakeSnapshot` has the
                 wrong type.
         """
+        if duration is not None and not 0 <= duration < inf:
+            raise ValueError(f"duration must be finite and not negative, not {duration!r}")
         if now is not self.now:
             now = self._clock(now)
         if self._has_requeued and self._is_finished(task):
             return  # `handle` may have passed it to a worker before it raised.
         if type(task) is Apply:
-            self._on_applied(task.entries, result, now)
+            seconds = now - self._log_tasks.busy_since if duration is None else duration
+            self._on_applied(task.entries, result, seconds, now)
         elif type(task) is Query:
             self._queries.finished(task, result, self._monitor.problem, now)
         elif type(task) is TakeSnapshot:
             if task != self._snapshots.task:
                 raise out_of_order(task)
             if isinstance(result, Exception):
-                self._snapshots.retry(self._log_tasks.dispatched)
+                self._snapshots.retry(self._log_tasks.dispatched, now)
                 return
             self._on_snapshot(task, result, now)
         elif type(task) is Restore:
             self._on_restored(task, result, now)
         else:
             raise TypeError(f"task must be a Task, not {type(task).__name__}")
-        self._queries.worked_at = now
+        self._queries.worked_at = self._log_tasks.busy_since = now
 
     # --- requests
 
@@ -746,13 +753,13 @@ class ReplicatedStateMachine(NoShallowCopy):
         Returns:
             The request number.
         """
-        self._clock(now)
+        now = self._clock(now)
         number, halted = self._next_number(), self._monitor.status.halted
         if halted is not None:
             self._outputs.append(Failure(FailureCode.HALTED, halted.reason).of(number, context))
         else:
             self._snapshots.request(number, context, self._log_tasks.dispatched)
-            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
+            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched, now)
         return number
 
     def hold_versions(
@@ -938,6 +945,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._origin.update(status, now)
         self._commands.is_paused = monitor.is_early
         self._admission.urgent_prefixes = status.urgent_prefixes
+        self._snapshots.is_replayed = not status.has_checkpoints
         if monitor.problem:
             for owner in self._command_owners():
                 owner.fail_all(monitor.problem)
@@ -1155,10 +1163,10 @@ class ReplicatedStateMachine(NoShallowCopy):
                 self._exclusion = WITNESS if was_witness else self._exclusion_in(configuration)
                 self.raft.may_replay = self._may_replay()
             case SnapshotDamaged():
-                self._snapshots.start(self._log_tasks.dispatched)
+                self._snapshots.start(self._log_tasks.dispatched, self.now)
             case SnapshotNeeded() if self.raft.snapshot is None:
                 self._snapshots.needed = self._snapshots.needed or self._log_tasks.dispatched
-                self._snapshots.start(self._log_tasks.dispatched)
+                self._snapshots.start(self._log_tasks.dispatched, self.now)
             case _:
                 pass
 
@@ -1173,7 +1181,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             return not self._queries.is_running(task)
         return type(task) is TakeSnapshot and task != self._snapshots.task
 
-    def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
+    def _on_applied(self, entries: Entries, results: Any, seconds: float, now: float) -> None:
         """Handle the results of the `Apply` task for `entries`.
 
         Complete the requests that waited for these entries. If a snapshot is due, queue a
@@ -1189,10 +1197,11 @@ class ReplicatedStateMachine(NoShallowCopy):
                 return
         tasks.on_applied(entries, results)
         snapshots.size += entries.size
+        snapshots.apply_time += seconds
         if status is not None:
             self._on_status(entries, status, now)
         self._match(entries, results, now)
-        snapshots.start_if_due(tasks.applied, tasks.dispatched)
+        snapshots.start_if_due(tasks.applied, tasks.dispatched, now)
 
     def _on_status(self, entries: Entries, status: ReplicaStatus, now: float) -> None:
         self._monitor.on_committed(entries)
@@ -1207,13 +1216,13 @@ class ReplicatedStateMachine(NoShallowCopy):
             result = b""
         self._snapshots.finished(task.index, result, now)
         if self._snapshots.wanted > task.index:
-            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
+            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched, now)
 
     def _on_restored(self, task: Restore, result: object, now: float) -> None:
         index = task.snapshot.index
         if not isinstance(result, Results) or result.status.halted is None:
             self._log_tasks.on_restored(task)
-            self._snapshots.size = 0
+            self._snapshots.reset(now)
             if self._commands.on_restored() | self._forwarded_requests.on_restored():
                 self._outbox.resend_all()  # A copy yields the result that the snapshot hides.
         self._admission.on_restored(index, now)

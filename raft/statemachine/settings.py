@@ -9,10 +9,6 @@ from attrs import Attribute, field, frozen
 from raft.sessions.table import SESSIONS_MAX
 from raft.statemachine.replicated.control import VERSION_MAX
 
-#: `Settings.snapshot_entries` triggers a snapshot only if the entries applied since the last
-#: snapshot have a total size of at least `snapshot_size / _GROWTH_DIVISOR` bytes.
-_GROWTH_DIVISOR = 4
-
 #: The default timeout of a request that transfers state, which restarts whenever the transfer makes
 #: progress.
 STALL_TIMEOUT: Final = 600.0
@@ -46,9 +42,9 @@ class Settings:
 
     Attributes:
         snapshot_entries: Take a snapshot once this many entries have been applied since the last
-            snapshot, provided that their total size is at least a quarter of the last snapshot's
-            size. The size condition keeps the cost of snapshots proportional to the cost of the
-            writes.
+            snapshot, provided that they are as large as that snapshot, or were slow to apply. The
+            condition keeps the cost of snapshots proportional to the cost of the writes. If
+            `apply` is slow, lower this setting to shorten the restart after a crash.
         snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
             last snapshot, regardless of the number of entries. This setting limits the growth of
             the log in memory.
@@ -92,12 +88,14 @@ class Settings:
     def is_snapshot_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the log has grown enough for a new snapshot, according to these settings.
 
+        If `apply` is slow, a server takes its snapshot earlier; see `snapshot_entries`.
+
         Args:
             entries: Number of entries applied since the last snapshot.
             size: Total size of the entries applied since the last snapshot, in bytes.
             snapshot_size: Size of the last snapshot in bytes; 0 if there is none.
         """
-        has_grown = size * _GROWTH_DIVISOR >= snapshot_size
+        has_grown = size >= snapshot_size
         return size >= self.snapshot_bytes or (entries >= self.snapshot_entries and has_grown)
 
 

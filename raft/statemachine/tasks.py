@@ -25,6 +25,7 @@ class Tasks:
     Attributes:
         dispatched: The last index that an emitted task covers.
         applied: The last index that a finished task covers.
+        busy_since: The time from which the application could run its oldest unfinished `Apply`.
         is_halted: Whether the application applies nothing more.
     """
 
@@ -36,6 +37,7 @@ class Tasks:
             self._emit_first, emit, stored, tail
         )
         self._unapplied_size = 0
+        self.busy_since = 0.0
         self.is_halted = False
         self.dispatched = self.applied = min(stored.applied, raft.last_index)
         if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
@@ -52,7 +54,9 @@ class Tasks:
         self._emit = emit  # This also frees the stored log.
         emit(evolve(task, stored=stored, tail=tail, server=self._raft.id))
 
-    def apply(self, entries: Entries) -> None:
+    def apply(self, entries: Entries, now: float) -> None:
+        if self.dispatched == self.applied:
+            self.busy_since = now
         self.dispatched += len(entries.payloads)
         self._unapplied_size += entries.size
         self._emit(Apply(entries))

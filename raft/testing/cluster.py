@@ -561,7 +561,7 @@ class Cluster(Network):
         host = self.machines[name]
         if (server := self._snapshot_taker(name)) is not None:
             # `take_snapshot` would emit the outcome of a request that the driver has not made.
-            server._snapshots.start(server._dispatched)  # noqa: SLF001
+            server._snapshots.start(server._dispatched, server.now)  # noqa: SLF001
             self.give(name, "handle_timeout", ())
         else:
             data, files = host.application.snapshot(), self.disks[name].snapshots

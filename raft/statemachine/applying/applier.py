@@ -435,6 +435,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             marks_restores=self._marks_restores,
             digest_label=self._digest_label,
             urgent_prefixes=self._caller.urgent_prefixes,
+            has_checkpoints=self._checkpoints is not None,
         )
 
     def _execute(self, index: int, command: bytes) -> Any:

@@ -161,6 +161,7 @@ class ReplicaStatus:
         digest_label: The label of `digests`; see `ReplicatedStateMachine.report_digest`.
         marks_restores: Whether the application has `backup_restored`.
         urgent_prefixes: The application's attribute; see `SupportsUrgency`.
+        has_checkpoints: Whether the application stores its own state.
     """
 
     name: str = APPLICATION
@@ -176,6 +177,7 @@ class ReplicaStatus:
     digest_label: str = ""
     marks_restores: bool = False
     urgent_prefixes: tuple[bytes, ...] = ()
+    has_checkpoints: bool = False
 
     @property
     def awaits_time(self) -> bool:

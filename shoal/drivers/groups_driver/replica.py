@@ -136,7 +136,8 @@ class ReplicaMachine(ReplicatedStateMachine):
             if type(task) is TakeSnapshot:
                 self._snapshot(task, now)
             else:
-                self.finished(task, self.applier.run(task), now)
+                result = self.applier.run(task)
+                self.finished(task, result, now, duration=self._time() - began)
         except BaseException as error:  # The host outlives a `CancelledError`, for example.
             self.pump_state.fail(error)
             raise

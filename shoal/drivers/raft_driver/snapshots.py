@@ -233,7 +233,7 @@ class Snapshotter:
         """
         task, self._postponed = self._postponed, None
         if task is not None:
-            self._on_finished((task, SnapshotCancelled()))
+            self._on_finished((task, SnapshotCancelled(), 0.0))
             self._runner.wake()
         return task is not None
 
@@ -241,7 +241,7 @@ class Snapshotter:
         self._attempt = None
         if not isinstance(result, Exception):
             self._delay, self._problem = _RETRY_MIN, ""
-            self._on_finished((attempt.task, result))
+            self._on_finished((attempt.task, result, attempt.cost))
             return
         self._problem = (
             f"the application's snapshot raised {type(result).__name__}, so the log keeps growing:"
@@ -257,7 +257,7 @@ class Snapshotter:
         if self._failed is not None:
             (timer, task, error), self._failed = self._failed, None
             timer.cancel()
-            self._on_finished((task, error))
+            self._on_finished((task, error, 0.0))
             self._runner.wake()
 
     def fail_last(self, error: OSError) -> bool:

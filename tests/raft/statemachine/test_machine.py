@@ -314,8 +314,8 @@ def test_a_restarted_server_restores_its_snapshot():
     [
         (9, 99, 0, False),
         (10, 1, 0, True),
-        (10, 24, 100, False),
-        (10, 25, 100, True),
+        (10, 49, 50, False),
+        (10, 50, 50, True),
         (1, 100, 9999, True),
     ],
 )

@@ -2,12 +2,13 @@
 
 from types import SimpleNamespace
 
+from raft.statemachine import Settings
 from raft.statemachine.snapshots import Snapshots
 
 
 def test_only_a_skipped_snapshot_from_after_its_arrival_lets_a_new_server_replay_the_log():
     raft = SimpleNamespace(last_index=0, compaction_index=0, snapshot=None, may_replay=False)
-    snapshots = Snapshots(raft, [].append, lambda *_: False)
+    snapshots = Snapshots(raft, [].append, Settings(), None, 0.0)
     snapshots.needed = 5
 
     snapshots.finished(4, None, 0.0)

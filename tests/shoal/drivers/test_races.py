@@ -41,7 +41,7 @@ async def test_inputs_wait_for_discovery_and_are_dropped_at_a_stop(cluster, capl
         runner, calls = server._runner, Mock()
         for method in "finished", "snapshot_chunk_read", "receive", "submit":
             setattr(runner.machine, method, getattr(calls, method))
-        runner._on_finished(("task", "result"))
+        runner._on_finished(("task", "result", 0.0))
         runner._on_chunk(("request", b"chunk"))
         for _ in range(1000):
             server.receive(b"message")
