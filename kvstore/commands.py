@@ -13,8 +13,8 @@ classes are not frozen, because a frozen class takes three times as long to cons
 
 A new command needs the following parts (the test suite detects most omissions):
 
-1. its class, defined here and listed in `Command` (and in `Operation` if transactions may contain
-   the command);
+1. its class, derived here from `Returns` and listed in `Command` (and in `Operation` if
+   transactions may contain the command);
 2. a function in `kvstore.applying` that executes it, listed in `OPERATIONS` (transactions.py) or in
    `_HANDLERS` (store.py);
 3. its kind number (type tag), field layout and feature level (`since=`) in
@@ -32,13 +32,24 @@ command can be refused with `TooLarge` if one of its keys, names or lists exceed
 from __future__ import annotations
 
 from enum import Enum
-from typing import Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Generic, Literal, TypeAlias, TypeVar
 
 import attrs
 
 from kvstore.acl.rules import Policy, Role, Token
 from kvstore.config import Config
 from kvstore.plain import Plain
+
+if TYPE_CHECKING:
+    from kvstore import results
+
+_Ok_co = TypeVar("_Ok_co", bound="results.Success", covariant=True)
+
+
+class Returns(Plain, Generic[_Ok_co]):
+    """Base class that tells type checkers the result of a command that succeeds."""
+
+    __slots__ = ()
 
 
 class Keep(Enum):
@@ -71,7 +82,7 @@ SortTarget: TypeAlias = Literal["key", "version", "create", "mod", "value"]
 
 
 @attrs.define(eq=False, repr=False)
-class Put(Plain):
+class Put(Returns["results.PutOk"]):
     """Create a key or replace its value.
 
     By default, a write that changes nothing returns the existing entry, creates no revision and
@@ -110,7 +121,7 @@ class Put(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Create(Plain):
+class Create(Returns["results.PutOk"]):
     """Create a new key, optionally appending a unique sequence number to the key's name.
 
     Attributes:
@@ -142,7 +153,7 @@ class Create(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Delete(Plain):
+class Delete(Returns["results.DeleteOk"]):
     """Delete a key. Deleting an absent key succeeds.
 
     Attributes:
@@ -163,7 +174,7 @@ class Delete(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class DeleteRange(Plain):
+class DeleteRange(Returns["results.DeleteOk"]):
     """Delete all keys with a prefix or in a range, in key order and as a single revision.
 
     Attributes:
@@ -186,7 +197,7 @@ class DeleteRange(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Touch(Plain):
+class Touch(Returns["results.TouchOk"]):
     """Restart the TTL of keys, without creating a revision.
 
     Attributes:
@@ -199,7 +210,7 @@ class Touch(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Lock(Plain):
+class Lock(Returns["results.LockOk"]):
     """Acquire the lock on a key for a session; the key is created if it is absent.
 
     Locks are advisory: other clients can still write the key. If the session already holds the
@@ -223,7 +234,7 @@ class Lock(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Unlock(Plain):
+class Unlock(Returns["results.UnlockOk"]):
     """Release the lock on a key.
 
     No lock delay applies, so any session can acquire the lock immediately.
@@ -279,7 +290,7 @@ class Check(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Get(Plain):
+class Get(Returns["results.GetOk"]):
     """Read one key.
 
     Attributes:
@@ -294,7 +305,7 @@ class Get(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Range(Plain):
+class Range(Returns["results.RangeOk"]):
     """Read the entries whose keys begin with a given prefix or lie in a given range.
 
     The store selects the keys as of `revision`, then applies the filters, the sort order and the
@@ -353,7 +364,7 @@ class Range(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Count(Plain):
+class Count(Returns["results.CountOk"]):
     """Count the keys with a given prefix or in a given range, normally without iterating over them.
 
     Attributes:
@@ -374,7 +385,7 @@ class Count(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Keys(Plain):
+class Keys(Returns["results.KeysOk"]):
     """List the keys and subdirectories under a prefix, like a directory listing.
 
     Each key is truncated after the first separator that follows the prefix, if there is one. For
@@ -400,7 +411,7 @@ class Keys(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Txn(Plain):
+class Txn(Returns["results.TxnOk"]):
     """Run operations atomically: either a whole branch takes effect, or nothing does.
 
     First, the checks in `when` are evaluated to choose a branch. The `when` checks of nested
@@ -427,7 +438,7 @@ class Txn(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SessionOpen(Plain):
+class SessionOpen(Returns["results.SessionOk"]):
     """Open a session, which can hold locks and own keys.
 
     Attributes:
@@ -457,7 +468,7 @@ class SessionOpen(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SessionRenew(Plain):
+class SessionRenew(Returns["results.RenewOk"]):
     """Restart the TTL of one or more sessions, without creating a revision.
 
     Attributes:
@@ -470,7 +481,7 @@ class SessionRenew(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SessionClose(Plain):
+class SessionClose(Returns["results.CloseOk"]):
     """End a session. Closing an unknown session succeeds.
 
     Attributes:
@@ -483,7 +494,7 @@ class SessionClose(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Invalidate(Plain):
+class Invalidate(Returns["results.CloseOk"]):
     """End every session that depends on one of the named resources, in order of session ID.
 
     A session depends on the resources in its `SessionOpen.bindings`.
@@ -498,7 +509,7 @@ class Invalidate(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Tick(Plain):
+class Tick(Returns["results.TickOk"]):
     """Expire the sessions and keys whose deadlines have passed.
 
     Every deadline is compared with the logical clock when the command is applied, so a delayed or
@@ -519,7 +530,7 @@ class Tick(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Rebase(Plain):
+class Rebase(Returns["results.RebaseOk"]):
     """Switch the store's logical time to a new leader's clock, without a jump in logical time.
 
     Logical time is the store's own clock, by which sessions and TTLs expire. A new leader must
@@ -534,7 +545,7 @@ class Rebase(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Compact(Plain):
+class Compact(Returns["results.CompactOk"]):
     """Discard the history before a revision; that revision and later ones stay readable.
 
     Attributes:
@@ -547,7 +558,7 @@ class Compact(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SetQuota(Plain):
+class SetQuota(Returns["results.Ok"]):
     """Limit the number or the total size of the keys that begin with a given prefix.
 
     Set `max_keys`, `max_bytes` or both. A key is subject to every quota whose prefix it matches.
@@ -566,7 +577,7 @@ class SetQuota(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class DropQuota(Plain):
+class DropQuota(Returns["results.Ok"]):
     """Remove a quota, if there is one.
 
     Attributes:
@@ -579,7 +590,7 @@ class DropQuota(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SetPolicy(Plain):
+class SetPolicy(Returns["results.Ok"]):
     """Create an access control policy, or replace the policy that has the same name.
 
     The name `global-management` is reserved. Result: `Ok`. Refusals: `Denied`, `Malformed`.
@@ -589,7 +600,7 @@ class SetPolicy(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class DropPolicy(Plain):
+class DropPolicy(Returns["results.Ok"]):
     """Remove a policy by name. Tokens and roles that refer to the policy lose its rules.
 
     The built-in `global-management` policy is never removed. Result: `Ok`. Refusals: `Denied`,
@@ -600,7 +611,7 @@ class DropPolicy(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SetRole(Plain):
+class SetRole(Returns["results.Ok"]):
     """Create or replace a role, which is a named list of policies.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
@@ -610,7 +621,7 @@ class SetRole(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class DropRole(Plain):
+class DropRole(Returns["results.Ok"]):
     """Remove a role by name. Tokens that refer to the role lose the role's policies.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
@@ -620,7 +631,7 @@ class DropRole(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class SetToken(Plain):
+class SetToken(Returns["results.Ok"]):
     """Create or replace an ACL token.
 
     To apply a command with the token's permissions, pass the token's accessor ID as the `actor`
@@ -633,7 +644,7 @@ class SetToken(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class DropToken(Plain):
+class DropToken(Returns["results.Ok"]):
     """Remove a token by its accessor ID.
 
     Result: `Ok`. Refusals: `Denied`, `Malformed`.
@@ -643,7 +654,7 @@ class DropToken(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Configure(Plain):
+class Configure(Returns["results.ConfigureOk"]):
     """Replace the replicated configuration.
 
     Attributes:
@@ -657,7 +668,7 @@ class Configure(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Noop(Plain):
+class Noop(Returns["results.Ok"]):
     """Advance the applied index and logical time without changing any data. Result: `Ok`."""
 
 
@@ -680,7 +691,7 @@ class Unknown(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Increment(Plain):
+class Increment(Returns["results.PutOk"]):
     """Add to a counter: a key whose value is a signed 64-bit decimal number, or 0 if it is absent.
 
     The command needs feature level 3, and cannot be part of a transaction. It writes the sum as
@@ -699,7 +710,7 @@ class Increment(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class ClaimFirst(Plain):
+class ClaimFirst(Returns["results.TxnOk"]):
     """Claim the first free key of a directory for a session, as a worker takes a job.
 
     The key `prefix + NAME` is free if the key `claims + NAME` is absent. `NAME` contains no slash,

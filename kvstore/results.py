@@ -7,7 +7,7 @@ most common results are not frozen classes; never assign to their fields.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
 
 import attrs
 
@@ -455,13 +455,25 @@ Success: TypeAlias = (
 
 Result: TypeAlias = Success | Refusal
 
+OkT = TypeVar("OkT", bound=Success)
+
+ResultOf: TypeAlias = OkT | AnswerTooLarge | Refusal
+"""The results of a command whose successful result is `OkT`."""
+
+if TYPE_CHECKING:  # With the default, a bare `Applied` is a complete annotation.
+    from typing_extensions import TypeVar as DefaultedTypeVar
+
+    _Result_co = DefaultedTypeVar("_Result_co", covariant=True, default=Result)
+else:
+    _Result_co = TypeVar("_Result_co", covariant=True)
+
 
 def _events(changes: tuple[Change, ...]) -> tuple[Event, ...]:
     return tuple(make_event(change, previous=True) for change in changes)
 
 
 @attrs.define
-class Applied:
+class Applied(Generic[_Result_co]):
     """The outcome of applying one command. The object is falsy if the command was refused.
 
     Attributes:
@@ -474,7 +486,7 @@ class Applied:
 
     index: int
     changed: bool
-    result: Result
+    result: _Result_co
     changes: tuple[Change, ...] = attrs.field(eq=_events, repr=False)
 
     @property

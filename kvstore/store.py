@@ -7,7 +7,7 @@ reported. The commands are implemented in applying/, and the data structures in 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar, overload
 
 import attrs
 
@@ -36,14 +36,14 @@ from kvstore.applying.mistakes import (
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
 from kvstore.change import CHANGED_KEY, Change, Event, make_event
 from kvstore.codec.levels import GATE
-from kvstore.commands import Command, Count, Keys, Range
+from kvstore.commands import Command, Count, Keys, Range, Returns
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
 from kvstore.copying import NoShallowCopy
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
 from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused, StaleIndex
 from kvstore.keys import HIDDEN, first_of, prefix_end
 from kvstore.refusals import Compacted, Future, Malformed, Refusal
-from kvstore.results import Applied, KeysOk, RangeOk, Result
+from kvstore.results import Applied, KeysOk, OkT, RangeOk, Result, ResultOf
 from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.importing import Continuation, Importer
 from kvstore.snapshots.state_digest import StateDigest
@@ -150,7 +150,27 @@ class Store(NoShallowCopy):
 
     # --- the one input
 
-    def apply(  # noqa: C901, PLR0912 (one path, in order)
+    @overload
+    def apply(
+        self,
+        command: Returns[OkT],
+        *,
+        index: int | None = None,
+        now: int | None = None,
+        actor: str | None = None,
+        answer_max: int | None = None,
+    ) -> Applied[ResultOf[OkT]]: ...
+    @overload
+    def apply(
+        self,
+        command: Command,
+        *,
+        index: int | None = None,
+        now: int | None = None,
+        actor: str | None = None,
+        answer_max: int | None = None,
+    ) -> Applied: ...
+    def apply(  # type: ignore[misc]  # noqa: C901, PLR0912 (one path, in order)
         self,
         command: Command,
         *,
@@ -363,7 +383,15 @@ class Store(NoShallowCopy):
             for digest in self._digests:
                 digest.entries = EntriesDigest()
 
+    @overload
     def query(
+        self, command: Returns[OkT], *, actor: str | None = None, answer_max: int | None = None
+    ) -> ResultOf[OkT]: ...
+    @overload
+    def query(
+        self, command: Command, *, actor: str | None = None, answer_max: int | None = None
+    ) -> Result: ...
+    def query(  # type: ignore[misc]
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None
     ) -> Result:
         """Execute a read-only command locally, outside the log, and enforce access control.
@@ -389,7 +417,11 @@ class Store(NoShallowCopy):
         result = self._query(command, actor, answer_max, guarded=self._state.guarded)
         return result if answer_max is None else within(result, answer_max)
 
-    def read(self, command: Command) -> Result:
+    @overload
+    def read(self, command: Returns[OkT]) -> ResultOf[OkT]: ...
+    @overload
+    def read(self, command: Command) -> Result: ...
+    def read(self, command: Command) -> Result:  # type: ignore[misc]
         """Execute a read-only command as `Store.query` does, but without access control.
 
         Raises:

@@ -89,6 +89,7 @@ SINGLE_NAMES = {
     ),
     "kvstore": frozenset(
         {("sys", "modules"), ("unicodedata", "ucd_3_2_0"), ("weakref", "WeakValueDictionary")}
+        | {("typing_extensions", "TypeVar")}
     ),
 }
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Container, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, overload
 
 from attrs import evolve
 
@@ -11,6 +12,7 @@ from kvstore.commands import (
     Check,
     Command,
     Count,
+    Create,
     Delete,
     DeleteRange,
     Get,
@@ -18,15 +20,23 @@ from kvstore.commands import (
     Operation,
     Put,
     Range,
+    Returns,
+    SessionOpen,
     Txn,
 )
 from kvstore.entry import Entry
-from kvstore.results import DeleteOk, GetOk, KeysOk, PutOk, Result, TxnOk
+from kvstore.results import DeleteOk, GetOk, KeysOk, OkT, PutOk, Result, ResultOf, TxnOk
 from shoal.coordination.arguments import check_deletion, check_text, check_timeout, check_value
 from shoal.coordination.backend import Backend, expect, one_key, under
 from shoal.coordination.watch import Watch
 from shoal.engine.public import renamed_argument
 from shoal.parsing.durations import milliseconds
+
+LOGGER = logging.getLogger("shoal.node")
+
+_WITH_TTL: Final = (Put, Create, SessionOpen)
+#: The search for a short TTL ignores transactions that are nested more deeply.
+_DEPTH_MAX: Final = 8
 
 
 class KeyValueAPI:
@@ -44,6 +54,8 @@ class KeyValueAPI:
 
     if TYPE_CHECKING:
         _backend: Backend  # set by the subclass
+
+    _has_warned_of_ttl = False
 
     # --- keys
 
@@ -167,7 +179,9 @@ class KeyValueAPI:
         then, other = (
             tuple(_claiming(each, checked) for each in branch) for branch in (operations, otherwise)
         )
-        return expect(await self._backend.write(Txn(when, then, other)), TxnOk)
+        command = Txn(when, then, other)
+        self._check_unit(command)
+        return expect(await self._backend.write(command), TxnOk)
 
     # --- watches
 
@@ -207,17 +221,34 @@ class KeyValueAPI:
 
     # --- commands of `kvstore`
 
-    async def execute(self, command: Command, *, actor: str | None = None) -> Result:
+    @overload
+    async def execute(
+        self, command: Returns[OkT], *, actor: str | None = None
+    ) -> ResultOf[OkT]: ...
+    @overload
+    async def execute(self, command: Command, *, actor: str | None = None) -> Result: ...
+    async def execute(self, command: Command, *, actor: str | None = None) -> Result:  # type: ignore[misc]
         """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
+
+        A command's `ttl` is in milliseconds. The first that is under a second logs a warning.
 
         Args:
             command: The command.
             actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
+        self._check_unit(command)
         return await self._backend.write(command, actor=actor)
 
+    @overload
     async def read(
+        self, command: Returns[OkT], *, stale: bool = False, actor: str | None = None
+    ) -> ResultOf[OkT]: ...
+    @overload
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result: ...
+    async def read(  # type: ignore[misc]
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
         """Execute a read-only `kvstore` command, and return its result.
@@ -254,6 +285,30 @@ class KeyValueAPI:
         if check_timeout(timeout) is None:
             raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
         return await self._backend.wait(command, index, timeout)
+
+    def _check_unit(self, command: Command) -> None:
+        """Warn once of a TTL that may be meant in seconds, as those of the methods are."""
+        if not self._has_warned_of_ttl and (found := _with_short_ttl(command)) is not None:
+            self._has_warned_of_ttl = True
+            LOGGER.warning(
+                "%s: a `%s` has a TTL of only %d ms: the `ttl` of a `kvstore` command is in"
+                " milliseconds, so for seconds, pass `ttl=kvstore.seconds(...)`",
+                self._backend.name,
+                type(found).__name__,
+                found.ttl,
+            )
+
+
+def _with_short_ttl(command: object, depth: int = 0) -> Put | Create | SessionOpen | None:
+    """Return the first command with a TTL under a second. The store refuses invalid fields."""
+    if isinstance(command, _WITH_TTL):
+        return command if type(command.ttl) is int and 0 < command.ttl < 1000 else None
+    if type(command) is Txn and depth < _DEPTH_MAX:
+        for branch in command.then, command.otherwise:
+            for each in branch if type(branch) is tuple else ():
+                if (found := _with_short_ttl(each, depth + 1)) is not None:
+                    return found
+    return None
 
 
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Range
+from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Range, Returns
 from kvstore.entry import Entry
-from kvstore.results import Result, TxnOk
+from kvstore.results import OkT, Result, ResultOf, TxnOk
 from shoal.coordination import coordinator
 from shoal.coordination.arguments import check_deletion
 from shoal.coordination.retry import RetryPolicy
@@ -162,8 +162,14 @@ class Coordinator(BlockingWrapper[_Original]):
         """
         return Watch(self, self._original.watch_all(prefix, after=after))
 
-    def execute(self, command: Command, *, actor: str | None = None) -> Result:
+    @overload
+    def execute(self, command: Returns[OkT], *, actor: str | None = None) -> ResultOf[OkT]: ...
+    @overload
+    def execute(self, command: Command, *, actor: str | None = None) -> Result: ...
+    def execute(self, command: Command, *, actor: str | None = None) -> Result:  # type: ignore[misc]
         """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
+
+        A command's `ttl` is in milliseconds. The first that is under a second logs a warning.
 
         Args:
             command: The command.
@@ -172,7 +178,15 @@ class Coordinator(BlockingWrapper[_Original]):
         """
         return self._run(self._original.execute(command, actor=actor))
 
-    def read(self, command: Operation, *, stale: bool = False, actor: str | None = None) -> Result:
+    @overload
+    def read(
+        self, command: Returns[OkT], *, stale: bool = False, actor: str | None = None
+    ) -> ResultOf[OkT]: ...
+    @overload
+    def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result: ...
+    def read(self, command: Operation, *, stale: bool = False, actor: str | None = None) -> Result:  # type: ignore[misc]
         """Execute a read-only `kvstore` command, and return its result.
 
         Args:

@@ -103,4 +103,5 @@ def test_mypy_rejects_wrong_arguments_and_narrows_outputs():
     pytest.importorskip("mypy")
     calls = Path(__file__).with_name("typed_calls.py")
     command = [sys.executable, "-m", "mypy", "--follow-imports=silent", calls]
-    subprocess.run([*command, calls.parents[1] / calls.name], cwd=calls.parents[3], check=True)
+    others = [calls.parents[1] / name for name in (calls.name, "typed_results.py")]
+    subprocess.run([*command, *others], cwd=calls.parents[3], check=True)
