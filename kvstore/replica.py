@@ -8,6 +8,8 @@ from warnings import warn
 
 from attrs import evolve
 
+from kvstore.applying.answers import within
+from kvstore.applying.mistakes import index_error, time_error
 from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_command, encode_result, read_command
 from kvstore.commands import (
     Command,
@@ -20,10 +22,10 @@ from kvstore.commands import (
     Tick,
     Unknown,
 )
-from kvstore.config import Config
+from kvstore.config import INTEGER_MAX, TIME_MAX, Config
 from kvstore.copying import NoShallowCopy
 from kvstore.refusals import Unsupported
-from kvstore.results import AnswerTooLarge, Result
+from kvstore.results import AnswerTooLarge, GetOk, LockOk, PutOk, RenewOk, Result, TxnOk, UnlockOk
 from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.snapshots.state_digest import StateDigest
@@ -38,6 +40,11 @@ LEVEL: Final = 4
 #: `raft.statemachine` skips this many log indexes when a cluster starts from a backup.
 _RESTORE_GAP: Final = 1 << 32
 _LOG_INDEX: Final = "snapshot.log_index"
+
+#: The commands that concern the replica itself, and not only its store.
+_OWN: Final = frozenset({Tick, Rebase, Configure, SetToken, DropToken})
+#: The results that `within` would replace only if `_encode` does too, and that are cheap to encode.
+_BOUNDED: Final = frozenset({PutOk, GetOk, LockOk, UnlockOk, RenewOk, TxnOk})
 
 
 class Replica(NoShallowCopy):
@@ -102,12 +109,15 @@ class Replica(NoShallowCopy):
         else:
             self._entry_index, self._entry_time = index, now
         decoded, _, actor = read_command(command)
-        result = self._execute(index, _admitted(decoded), self._rebase(now), actor)
-        if type(decoded) is SetToken:
-            self._schedule(decoded.token.accessor)
-        elif type(decoded) is DropToken:
-            self._schedule(decoded.accessor)
-        return _encode(result)
+        if is_own := type(decoded) in _OWN:
+            decoded = _admitted(decoded)
+        result = self._execute(index, decoded, self._rebase(now), actor)
+        if is_own:
+            if type(decoded) is SetToken:
+                self._schedule(decoded.token.accessor)
+            elif type(decoded) is DropToken:
+                self._schedule(decoded.accessor)
+        return _encode(result if type(result) in _BOUNDED else within(result, MESSAGE_SIZE_MAX))
 
     def _note_entry(self, index: int, now: float) -> None:
         """`raft.statemachine.Extended` calls this before it runs the extension."""
@@ -206,31 +216,34 @@ class Replica(NoShallowCopy):
             self._schedule(accessor)
 
     def _execute(self, index: int, command: Command, now: int, actor: str | None) -> Result:
-        store, step = self._store, max(1, index - self._log_index)
-        if step >= _RESTORE_GAP:
+        """Execute a command. Call `_rebase` first, which also completes the previous command."""
+        store, step = self._store, index - self._log_index
+        if step <= 1:
+            step = 1
+        elif step >= _RESTORE_GAP:
             # Clients may know revisions that the backup lacks, and must not resume from them.
             self.watches._lose_ahead()  # noqa: SLF001
             Store.skip_to(store, max(store.applied_index, store.state.newest) + step - 1)
             step = 1
-        applied = Store.apply(
-            store,
-            command,
-            index=store.applied_index + step,
-            now=now,
-            actor=actor,
-            answer_max=MESSAGE_SIZE_MAX,
-        )
+        following = store._state.applied + step  # noqa: SLF001
+        if type(following) is not int or following > INTEGER_MAX:
+            raise index_error(following, store.applied_index)
+        if not 0 <= now <= TIME_MAX:
+            raise time_error(now)
+        result, changes = store._run(command, following, now, actor, MESSAGE_SIZE_MAX)  # noqa: SLF001
         self._log_index = index
-        self.watches.publish(applied)
+        if changes:
+            self.watches._gather(changes)  # noqa: SLF001
         if self._tokens.table:
             for accessor in self._tokens.due(store.clock, len(self._tokens.table)):
                 self._tokens.disarm(accessor)
-        return applied.result
+        return result
 
     def _rebase(self, now: float) -> int:
         """Continue the clock of imported data, if any; return `now` in milliseconds, rounded up."""
-        state, stamp = self._store.state, _round_up(now)
-        state.offset = max(state.offset, state.clock - stamp)
+        state, stamp = self._store.state, -_round_down(-now)
+        if state.clock - stamp > state.offset:  # noqa: PLR1730 (`max` takes three times as long)
+            state.offset = state.clock - stamp
         return stamp
 
     def _schedule(self, accessor: str) -> None:
@@ -288,7 +301,3 @@ def _encode(result: Result) -> bytes:
 def _round_down(seconds: float) -> int:
     """Return milliseconds, by way of microseconds because 1.001 * 1000 is less than 1001."""
     return round(seconds * 1e6) // 1000
-
-
-def _round_up(seconds: float) -> int:
-    return -_round_down(-seconds)

@@ -31,6 +31,7 @@ from kvstore.applying.mistakes import (
     check_config,
     check_text,
     check_types,
+    index_error,
     time_error,
 )
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
@@ -40,7 +41,7 @@ from kvstore.commands import Command, Count, Keys, Range, Returns
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
 from kvstore.copying import NoShallowCopy
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
-from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused, StaleIndex
+from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused
 from kvstore.keys import HIDDEN, first_of, prefix_end
 from kvstore.refusals import Compacted, Future, Malformed, Refusal
 from kvstore.results import Applied, KeysOk, OkT, RangeOk, Result, ResultOf
@@ -170,7 +171,7 @@ class Store(NoShallowCopy):
         actor: str | None = None,
         answer_max: int | None = None,
     ) -> Applied: ...
-    def apply(  # type: ignore[misc]  # noqa: C901, PLR0912 (one path, in order)
+    def apply(  # type: ignore[misc]  # noqa: C901 (one path, in order)
         self,
         command: Command,
         *,
@@ -211,7 +212,7 @@ class Store(NoShallowCopy):
             ValueError: `index`, `now` or `answer_max` is out of range.
         """
         state = self._state
-        if (handler := _HANDLERS.get(type(command))) is None:
+        if type(command) not in _HANDLERS:
             raise _command_error(command)
         if state.backlog is not None:
             state.finish()
@@ -224,7 +225,7 @@ class Store(NoShallowCopy):
                 # `history_age` would be discarded although the command raised.
                 check_types(command)
         if type(index) is not int or not state.applied < index <= INTEGER_MAX:
-            raise _index_error(index, state.applied)
+            raise index_error(index, state.applied)
         if actor is not None:
             check_actor(actor)
         if answer_max is not None and (type(answer_max) is not int or answer_max < 0):
@@ -237,30 +238,44 @@ class Store(NoShallowCopy):
                     check_types(command)
                     self._first_time.arrive(state, command, now)
                 self._first_time = None
-            if type(command) is not commands.Rebase:
-                state.advance(now)
+        result, changes = self._run(command, index, now, actor, answer_max, own)
+        if answer_max is not None:
+            result = within(result, answer_max)
+        return Applied(index, changes != () or state.backlog is not None, result, changes)
+
+    def _run(
+        self,
+        command: Command,
+        index: int,
+        now: int | None,
+        actor: str | None,
+        answer_max: int | None,
+        own: tuple[int, int] | None = None,
+    ) -> tuple[Result, tuple[Change, ...]]:
+        """Execute a command with valid arguments. The caller limits the result's size."""
+        state = self._state
+        if now is not None and type(command) is not commands.Rebase:
+            state.advance(now)
         state.begin(index, now, actor, answer_max)
         history = state.tree.history
         sequence = history.sequence
-        result = handler(state, command)
+        result = _HANDLERS[type(command)](state, command)
         if own is not None:
             if type(result) in SUSPECT:
                 self._check_own(command, *own)
             if self._first_time is not None:
                 self._first_time.check(state)
-        if answer_max is not None:
-            result = within(result, answer_max)
         if state.deferred is not None:
             if state.sliced:
                 self._start_backlog(state.deferred, sequence)
-                return Applied(index, True, result, ())
+                return result, ()
             state.run_deferred()
         changes: tuple[Any, ...] = ()
         if changed := history.sequence - sequence:
             made: list[Any] = history.changes  # None of this command's changes is freed yet.
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
         self._limit_history(changed)
-        return Applied(index, changed > 0, result, changes)
+        return result, changes
 
     @property
     def sliced(self) -> bool:
@@ -993,14 +1008,6 @@ def _error_of(refusal: Refusal) -> Exception:
 def _command_error(command: object) -> TypeError:
     name = type(command).__name__
     return TypeError(f"command must be a kvstore command, such as Put(key, value), not {name}")
-
-
-def _index_error(index: object, applied_index: int) -> Exception:
-    if type(index) is not int:
-        return TypeError(f"index must be an integer, not {type(index).__name__}")
-    if index > INTEGER_MAX:
-        return ValueError(f"index must be at most 2**63 - 1, not {index}")
-    return StaleIndex(index, applied_index)
 
 
 def _answer_max_error(answer_max: object) -> Exception:

@@ -18,8 +18,8 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 import attrs
 
 from kvstore.commands import Keep
-from kvstore.config import Config
-from kvstore.errors import name_beside
+from kvstore.config import INTEGER_MAX, Config
+from kvstore.errors import StaleIndex, name_beside
 from kvstore.refusals import Malformed, TxnFailed
 
 #: Refusals that a value of the wrong type can cause.
@@ -70,6 +70,14 @@ def check_actor(actor: object) -> None:
     """Raise TypeError unless `actor` (the accessor ID of a token) is a string or None."""
     if actor is not None and type(actor) is not str:
         raise TypeError(f"actor must be a string or None, not {type(actor).__name__}")
+
+
+def index_error(index: object, applied_index: int) -> Exception:
+    if type(index) is not int:
+        return TypeError(f"index must be an integer, not {type(index).__name__}")
+    if index > INTEGER_MAX:
+        return ValueError(f"index must be at most 2**63 - 1, not {index}")
+    return StaleIndex(index, applied_index)
 
 
 def time_error(now: object) -> Exception:

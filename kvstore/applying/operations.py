@@ -316,8 +316,9 @@ def _write(
 def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refusal | None:
     """Return a refusal if the `cas` or `if_version` condition is invalid or fails; else None."""
     key, cas, version = command.key, command.cas, command.if_version
-    refusal = first_refusal(optional_fault("cas", cas), optional_fault("if_version", version))
-    if refusal is not None:
+    if cas is not None and (refusal := number_fault("cas", cas)) is not None:
+        return refusal
+    if version is not None and (refusal := number_fault("if_version", version)) is not None:
         return refusal
     if cas is not None and cas != (0 if old is None else old[MOD_REVISION]):
         return CasMismatch(key, cas, entry_of(writer, old))

@@ -174,9 +174,12 @@ class Watches(NoShallowCopy):
             kept = self._store.state.tree.history.changes
             if not (kept and kept[-1] is changes[-1]):
                 self._check_own(changes[-1])
-            self._gathered += changes
-            if len(self._gathered) >= GATHER:
-                self._distribute()
+            self._gather(changes)
+
+    def _gather(self, changes: tuple[Change, ...]) -> None:
+        self._gathered += changes
+        if len(self._gathered) >= GATHER:
+            self._distribute()
 
     def watch(self, spec: WatchSpec, now: float, *, id: int | None = None) -> int:  # noqa: A002
         """Start a watch, and return its ID.
