@@ -30,7 +30,7 @@ async def serve(own, ports, directory):
     async def execute(request):
         return web.Response(body=await server.execute(await request.read()))
 
-    async with running("counter", Total(), own, list(ports), directory) as server:
+    async with running(Total(), own, list(ports), directory) as server:
         (front := web.Application()).router.add_post("/", execute)
         await (site := web.AppRunner(front, access_log=None)).setup()
         await web.TCPSite(site, "127.0.0.1", ports[own], backlog=1024).start()

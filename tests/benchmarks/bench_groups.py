@@ -323,7 +323,9 @@ async def rate(options):
     layouts = {"16 groups, led by the callers' host": 1, "16 groups, leaders spread": 3}
     rounds = {name: [] for name in ("one RaftDriver", *layouts)}
     for _ in range(options.rounds):
-        rounds["one RaftDriver"].append(run_cluster("counter", ROOT, [(CALLERS, SECONDS)])[0][2:])
+        rounds["one RaftDriver"].append(
+            run_cluster("counter", [("write", CALLERS, SECONDS)])[0][2:]
+        )
         for name, creators in layouts.items():
             async with cluster(BUSY_GROUPS, creators) as hosts:
                 await ask(hosts[0], "rate", BUSY_GROUPS, WARM_UP)

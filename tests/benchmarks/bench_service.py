@@ -1,22 +1,34 @@
 """Throughput and latency of three server processes: `RaftDriver` and PySyncObj.
 
-    python -m tests.benchmarks.bench_service [--rounds 5] [--seconds 1] [--baseline CHECKOUT]
+    python -m tests.benchmarks.bench_service [--rounds 3] [--seconds 1] [--callers 1 16 512]
+    python -m tests.benchmarks.bench_service --baseline CHECKOUT --uvloop PYTHON
 
-The servers use TCP on loopback, without TLS, and the callers run in the leader's process. Each
-caller waits for a result before its next request. A write adds the length of a 256-byte command to
-a counter, or puts a 256-byte value under one of 1,000 keys of a `kvstore.Replica`. A read is
-linearizable, and returns the counter or one key.
+The servers use TCP on loopback, and the callers run in the leader's process. Each caller encodes a
+request, waits for the result, and decodes and checks it. Reads are linearizable. `--workloads` has:
 
-Each round starts a new cluster of each system in turn, and measures each job after a warm-up. A
-cell has the medians of the rounds: requests per second, and the 99th percentile of their latency.
+    counter       A write adds the length of a 256-byte command; `read` returns the sum.
+    kvstore       A write puts a new 256-byte value under the next of 1,000 keys; `query` runs a
+                  `Get`. PySyncObj has a plain dict, without revisions, history or watches.
+    kvstore-100k  The same with 100,000 keys. Only the highest number of callers runs it, and for at
+                  least 120,000 writes, so that the rate includes the cost of a snapshot.
 
-Shoal has default settings, the transport of `examples/service` and a `LogDirectory`, which it syncs
-before it answers. PySyncObj has a journal file that it does not sync, and no linearizable reads. It
-runs with short timers, for throughput, and without batches, for latency. Quote the higher rate.
+Shoal has default settings and a `LogDirectory`, which it syncs before it answers. PySyncObj has a
+journal file that it does not sync, and no linearizable reads. `--systems` has:
 
-The systems `aiohttp` and `grpc` run the counter on a `CallTransport` of `examples/transports`:
+    shoal, shoal-tls      `TcpTransport`, without and with TLS
+    example, example-tls  the transport of `examples/service`
+    aiohttp, grpc         a `CallTransport` of `examples/transports`
+    coordinator           `shoal`, with `put` and `get` of a `DriverCoordinator`; not the counter
+    PySyncObj             short timers, for throughput
+    PySyncObj-unbatched   no batches, for latency; quote the higher of PySyncObj's two rates
 
-    python -m tests.benchmarks.bench_service --callers 512 --systems counter aiohttp grpc
+`--baseline` adds `example` on another checkout. `--uvloop` adds `shoal` on uvloop and the given
+interpreter, which needs uvloop and Shoal's dependencies.
+
+Each round starts a new cluster for each workload and system in turn, creates the keys, and measures
+after a warm-up. All three servers must then hold one change for each acknowledged write. A cell has
+the medians of the rounds: requests per second, and the 99th percentile of their latency. The
+second table compares the first system with each other one, round by round.
 """
 
 import argparse
@@ -24,28 +36,38 @@ import asyncio
 import json
 import os
 import select
+import ssl
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
 from importlib import import_module
-from itertools import cycle
+from itertools import count, repeat
+from operator import truediv
 from pathlib import Path
 from statistics import median
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND = bytes(256)
 WARM_UP = 0.3
+#: The number of keys of each workload.
+KEYS = {"counter": 0, "kvstore": 1000, "kvstore-100k": 100_000}
+#: The least number of writes in one measurement.
+WRITES_MIN = {"kvstore-100k": 120_000}
+#: The number of keys that one command creates.
+FILL = 100
+#: The seconds that a cluster has for its measurements, and a follower to apply the last write.
+RUN_TIMEOUT, CATCH_UP_TIMEOUT = 600, 60
 PYSYNCOBJ = {
     "PySyncObj": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.002},
     "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
 }
-SYSTEMS = ("counter", "kvstore", *PYSYNCOBJ)
 CALL_TRANSPORTS = ("aiohttp", "grpc")
+SYSTEMS = ("shoal", "shoal-tls", "example", "example-tls", "coordinator", *CALL_TRANSPORTS)
 
 
 class Total:
@@ -68,172 +90,382 @@ def summary(latencies, start):
     return rate, 1000 * sorted(latencies)[len(latencies) * 99 // 100]
 
 
-def workload(system):
-    """Return the application, its commands and its read."""
-    if system != "kvstore":
-        return Total(), [COMMAND], lambda total: total.value
+def pairs(keys):
+    """Yield the keys in rotation, each time with a value that no key has had."""
+    for number in count():
+        yield f"key/{number % keys}", b"%256d" % number
+
+
+def fill(keys):
+    """Yield the pairs that create the keys, in lists of `FILL`."""
+    for first in range(0, keys, FILL):
+        yield [(f"key/{number}", COMMAND) for number in range(first, first + FILL)]
+
+
+def workload(name):
+    """Return Shoal's application, its commands, and a function that counts its changes."""
+    if not KEYS[name]:
+        return Total(), repeat(COMMAND), lambda total: total.value // len(COMMAND)
     import kvstore as kv  # noqa: PLC0415
 
-    puts = [kv.encode_command(kv.Put(f"key/{number}", COMMAND)) for number in range(1000)]
-    return kv.Replica(), puts, lambda replica: replica.store.get("key/0").value
+    def changes(replica):
+        return sum(entry.version for entry in replica.store.range("key/").entries)
+
+    puts = (kv.encode_command(kv.Put(key, value)) for key, value in pairs(KEYS[name]))
+    return kv.Replica(), puts, changes
+
+
+# --- Shoal
+
+
+def example_transport(address, tls):
+    from examples.service.transport import Transport  # noqa: PLC0415
+
+    if not tls:
+        return Transport(address, None, None)
+    contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    for context in contexts:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
+        context.load_verify_locations(tls[0])
+        context.load_cert_chain(*tls[1:])
+    return Transport(address, *contexts)
 
 
 @asynccontextmanager
-async def running(system, application, own, places, directory):
-    from examples.service.transport import Transport  # noqa: PLC0415
+async def running(application, own, places, directory, system="shoal", tls=None):
+    from shoal import drivers  # noqa: PLC0415
     from shoal.disk import LogDirectory  # noqa: PLC0415
-    from shoal.drivers import RaftDriver  # noqa: PLC0415
 
-    create = partial(RaftDriver, application, own, LogDirectory(directory), initial=places)
-    if system in CALL_TRANSPORTS:
-        example = import_module(f"examples.transports.over_{system}")
-        async with example.open_transport(own, {place: place for place in places}) as transport:
+    create = partial(drivers.RaftDriver, application, own, LogDirectory(directory), initial=places)
+    addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
+    async with AsyncExitStack() as stack:
+        if system.startswith("example"):
+            transport = example_transport(addresses[own], tls)
             server = create(send=transport.send)
-            async with transport.run(server), server:
-                yield server
-    else:
-        addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
-        transport = Transport(addresses[own], None, None)
-        server = create(send=transport.send)
-        transport.addresses = addresses
-        transport.on_message = server.receive
-        async with transport, server:
-            yield server
+            transport.addresses, transport.on_message = addresses, server.receive
+            await stack.enter_async_context(transport)
+        else:
+            if system in CALL_TRANSPORTS:
+                example = import_module(f"examples.transports.over_{system}")
+                opening = example.open_transport(own, {place: place for place in places})
+                transport = await stack.enter_async_context(opening)
+            else:
+                transport = drivers.TcpTransport(addresses, tls=tls and (*tls,), plaintext=not tls)
+            server = create(send=transport.send)
+            await stack.enter_async_context(transport.run(server))
+        yield await stack.enter_async_context(server)
 
 
-async def shoal_server(system, own, places, directory, loads):
-    async def measure(request, arguments, callers, seconds):
+def counter_requests(server, commands):
+    async def write():
+        assert await server.submit(next(commands)) == b"ok"
+
+    async def read():
+        assert await server.read(value_of) >= 0
+
+    def value_of(total):
+        return total.value
+
+    return {"write": write, "read": read}
+
+
+def store_requests(server, commands, keys):
+    import kvstore as kv  # noqa: PLC0415
+
+    async def write():
+        assert type(kv.decode_result(await server.submit(next(commands)))) is kv.PutOk
+
+    async def read():
+        query = kv.encode_command(kv.Get(f"key/{next(numbers) % keys}"))
+        assert kv.decode_result(await server.query(query)).record
+
+    numbers = count()
+    return {"write": write, "read": read}
+
+
+def coordinator_requests(coordinator, keys):
+    async def write():
+        key, value = next(puts)
+        assert (await coordinator.put(key, value)).value == value
+
+    async def read():
+        assert await coordinator.get(f"key/{next(numbers) % keys}")
+
+    puts, numbers = pairs(keys), count()
+    return {"write": write, "read": read}
+
+
+async def create_keys(server, keys):
+    import kvstore as kv  # noqa: PLC0415
+
+    for part in fill(keys):
+        command = kv.Txn(then=tuple(kv.Put(key, value) for key, value in part))
+        assert type(kv.decode_result(await server.submit(kv.encode_command(command)))) is kv.TxnOk
+
+
+async def measure_shoal(requests, loads, least):
+    """Return the figures, and the number of writes that were acknowledged."""
+
+    async def measure(job, callers, seconds, least=0):
         async def call():
             now = time.monotonic()
-            while (begun := now) < start + seconds:
-                await request(next(arguments))
+            while (begun := now) < start + seconds or len(latencies) < least:
+                await request()
                 latencies.append((now := time.monotonic()) - begun)
 
-        latencies, start = [], time.monotonic()
+        request, latencies, start = requests[job], [], time.monotonic()
         await asyncio.gather(*(call() for _ in range(callers)))
+        done[job] += len(latencies)
         return summary(latencies, start)
 
-    application, commands, read = workload(system)
-    async with running(system, application, own, places, directory) as server:
-        while server.leader != own:  # noqa: ASYNC110
+    results, done = [], defaultdict(int)
+    for job, callers, seconds in loads:
+        await measure(job, callers, WARM_UP)
+        figures = await measure(job, callers, seconds, least if job == "write" else 0)
+        results.append((job, callers, *figures))
+    return results, done["write"]
+
+
+async def shoal_server(system, name, own, places, directory, loads, tls):
+    keys, (application, commands, changes) = KEYS[name], workload(name)
+    async with AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        server = await enter(running(application, own, places, directory, system, tls))
+        if system == "coordinator":
+            coordinator = await enter(import_module("shoal").DriverCoordinator(server))
+            requests = coordinator_requests(coordinator, keys)
+        elif keys:
+            requests = store_requests(server, commands, keys)
+        else:
+            requests = counter_requests(server, commands)
+        while not has_input():
+            if server.leader == own and is_first_leader(directory):
+                await create_keys(server, keys)
+                results, writes = await measure_shoal(requests, loads, WRITES_MIN.get(name, 0))
+                tell([results, keys + writes])
             await asyncio.sleep(0.1)
-        jobs = {"write": (server.submit, cycle(commands)), "read": (server.read, cycle([read]))}
-        results = []
-        for name, job in jobs.items():
-            for callers, seconds in loads:
-                await measure(*job, callers, WARM_UP)
-                results.append((name, callers, *await measure(*job, callers, seconds)))
-        print(json.dumps(results), flush=True)
-        await asyncio.sleep(60)
+        while True:
+            tell(await server.read(changes, stale=True))
+            await asyncio.to_thread(input)
 
 
-def pysyncobj_server(system, own, places, directory, loads):
+# --- PySyncObj
+
+
+def pysyncobj_server(system, name, own, places, directory, loads, _):
     from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated  # noqa: PLC0415
 
     class Replicated(SyncObj):
-        value = 0
+        def __init__(self, *arguments):
+            super().__init__(*arguments)
+            self.value, self.rows, self.changes = 0, {}, 0
 
         @replicated
         def add(self, command):
             self.value += len(command)
             return b"ok"
 
-    def measure(callers, seconds):
-        def on_result(begun, _, error):
+        @replicated
+        def put(self, key, value):
+            self.changes += self.rows.get(key) != value
+            self.rows[key] = value
+            return b"ok"
+
+        @replicated
+        def create(self, part):
+            self.rows.update(part)
+            self.changes += len(part)
+
+    def measure(callers, seconds, least=0):
+        def send(now):
+            if keys:
+                server.put(*next(puts), callback=partial(on_result, now))
+            else:
+                server.add(COMMAND, callback=partial(on_result, now))
+
+        def on_result(begun, result, error):
             now = time.monotonic()
-            if error == FAIL_REASON.SUCCESS:
-                latencies.append(now - begun)
-            if now < start + seconds:
-                total.add(COMMAND, callback=partial(on_result, now))
+            if error != FAIL_REASON.SUCCESS or result != b"ok":
+                errors.append(error)
+            latencies.append(now - begun)
+            if not errors and (now < start + seconds or len(latencies) < least):
+                send(now)
             else:
                 finished.release()
 
-        latencies, start, finished = [], time.monotonic(), threading.Semaphore(0)
+        latencies, errors, start, finished = [], [], time.monotonic(), threading.Semaphore(0)
         for _ in range(callers):
-            total.add(COMMAND, callback=partial(on_result, time.monotonic()))
+            send(time.monotonic())
         for _ in range(callers):
             finished.acquire()
+        assert not errors, f"a write has failed with FAIL_REASON {errors[0]}"
+        writes.append(len(latencies))
         return summary(latencies, start)
 
     files = {"journalFile": f"{directory}.log", "fullDumpFile": f"{directory}.dump"}
     config = SyncObjConf(**files, **PYSYNCOBJ[system])
-    total, results = Replicated(own, [place for place in places if place != own], config), []
-    while not total._isLeader():
+    server = Replicated(own, [place for place in places if place != own], config)
+    keys, results, writes = KEYS[name], [], []
+    puts = pairs(keys)
+    while not has_input():
+        if server._isLeader() and is_first_leader(directory):
+            for part in fill(keys):
+                server.create(part, sync=True)
+            for job, callers, seconds in loads:
+                if job == "write":
+                    measure(callers, WARM_UP)
+                    figures = measure(callers, seconds, WRITES_MIN.get(name, 0))
+                    results.append((job, callers, *figures))
+            tell([results, keys + sum(writes)])
         time.sleep(0.1)
-    for callers, seconds in loads:
-        measure(callers, WARM_UP)
-        results.append(("write", callers, *measure(callers, seconds)))
-    print(json.dumps(results), flush=True)
-    time.sleep(60)
+    while True:
+        tell(server.changes if keys else server.value // len(COMMAND))
+        input()
 
 
-def serve(system, *arguments):
+# --- the processes
+
+
+def has_input():
+    """Consume a line of input, if there is one. Each line asks for the number of changes."""
+    return bool(select.select([sys.stdin], [], [], 0)[0]) and input() == ""
+
+
+def tell(value):
+    print(json.dumps(value), flush=True)
+
+
+def is_first_leader(directory):
+    """Return true once in a cluster, so that a later leader adds no second load."""
+    try:
+        Path(directory).with_name("leader").touch(exist_ok=False)
+    except FileExistsError:
+        return False
+    return True
+
+
+def serve(has_uvloop, system, *arguments):
     if system in PYSYNCOBJ:
         pysyncobj_server(system, *arguments)
     else:
-        asyncio.run(shoal_server(system, *arguments))
+        (import_module("uvloop") if has_uvloop else asyncio).run(shoal_server(system, *arguments))
 
 
-def run_cluster(system, checkout, loads):
-    """Return the job, the callers, the rate and the latency of each measurement."""
+def certificate(folder):
+    from tests.support.certificates import Authority  # noqa: PLC0415
+
+    authority = Authority(Path(folder))
+    files = authority.issue("server")
+    return authority.file, files["cert_file"], files["key_file"]
+
+
+def run_cluster(name, loads, system="shoal", checkout=ROOT, uvloop=None):
+    """Return the job, the callers, the rate and the latency for each of the `loads`.
+
+    A load is a job ("write" or "read"), a number of callers and the seconds.
+    """
     from tests.support.ports import free_place  # noqa: PLC0415
+
+    def answer(servers):
+        ready, _, _ = select.select([server.stdout for server in servers], [], [], RUN_TIMEOUT)
+        if not (line := ready and ready[0].readline()):
+            sys.exit(f"{system} gave no result for {name}:\n{errors.read_text()}")
+        return json.loads(line)
+
+    def changes_of(server):
+        server.stdin.write(b"\n")
+        return answer([server])
 
     places = [free_place() for _ in range(3)]
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        outputs, errors = [], Path(folder, "errors")
+        servers, errors = [], Path(folder, "errors")
+        tls = certificate(folder) if system.endswith("-tls") else None
         for number, own in enumerate(places):
-            arguments = json.dumps([system, own, places, f"{folder}/{number}", loads])
+            arguments = [bool(uvloop), system, name, own, places, f"{folder}/{number}", loads, tls]
             server = subprocess.Popen(
-                [sys.executable, "-P", __file__, "serve", arguments],
+                [uvloop or sys.executable, "-P", __file__, "serve", json.dumps(arguments)],
+                bufsize=0,
                 env=os.environ | {"PYTHONPATH": str(checkout)},
+                stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stack.enter_context(errors.open("a")),
             )
-            stack.enter_context(server)
+            servers.append(stack.enter_context(server))
             stack.callback(server.kill)
-            outputs.append(server.stdout)
-        ready, _, _ = select.select(outputs, [], [], 60 + 2 * sum(each for _, each in loads))
-        if not (line := ready and ready[0].readline()):
-            sys.exit(f"{system} gave no result:\n{errors.read_text()}")
-        return json.loads(line)
+        results, writes = answer(servers)
+        deadline = time.monotonic() + CATCH_UP_TIMEOUT
+        for server in servers:
+            while (changes := changes_of(server)) != writes:
+                if changes > writes or time.monotonic() > deadline:
+                    sys.exit(f"{system} has made {changes} changes for {writes} writes to {name}")
+                time.sleep(0.1)
+        return results
 
 
-def report(names, cells):
-    print("| Request | Callers |", " | ".join(names), "|")
-    for (job, callers), row in cells.items():
-        medians = (list(map(median, zip(*row.get(name, ()), strict=True))) for name in names)
-        texts = (" {:,.0f} ({:.1f} ms) |".format(*each) if each else " |" for each in medians)
-        print(f"| {job} | {callers} |{''.join(texts)}")
-    print("\nThe range of the rates:")
-    for (job, callers), row in cells.items():
-        rates = {name: [rate for rate, _ in rounds] for name, rounds in row.items()}
-        texts = [f"{name} {min(each):,.0f} to {max(each):,.0f}" for name, each in rates.items()]
-        for name, base in ("counter", "baseline"), *((each, "counter") for each in CALL_TRANSPORTS):
-            if {name, base} <= rates.keys():
-                texts.append(f"{name} / {base} {median(rates[name]) / median(rates[base]):.2f}")
-        print(f"{job}, {callers}:", "; ".join(texts))
+# --- the report
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1)
-    parser.add_argument("--callers", type=int, nargs="+", default=[1, 16, 512])
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS + CALL_TRANSPORTS, default=SYSTEMS)
-    parser.add_argument("--baseline", type=Path, help="also run the counter on this checkout")
-    options = parser.parse_args()
-    clusters = {system: (system, ROOT) for system in options.systems}
+def print_table(names, rows, cell):
+    print("| Workload | Request | Callers |", " | ".join(names), "|")
+    print(f"|---|---|--:|{'--:|' * len(names)}")
+    for load, row in rows.items():
+        print("|", " | ".join([*map(str, load), *(cell(row, name) for name in names)]), "|")
+
+
+def report(names, rows):
+    def figures(row, name):
+        if name not in row:
+            return ""
+        return "{:,.0f} ({:.1f} ms)".format(*map(median, zip(*row[name], strict=True)))
+
+    def spread(values, form):
+        return f"{median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
+
+    def ratios(row, name):
+        if name not in row or first not in row:
+            return ""
+        ours, theirs = ([rate for rate, _ in row[each]] for each in (first, name))
+        if name == first:
+            return spread(ours, ",.0f")
+        return spread(list(map(truediv, ours, theirs)), ".2f")
+
+    first = names[0]
+    print_table(names, rows, figures)
+    print(f"\nThe rate of {first}, and that rate divided by each other one: the median and range.")
+    print_table(names, rows, ratios)
+
+
+def main(arguments=None):
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("--rounds", type=int, default=3)
+    add("--seconds", type=float, default=1)
+    add("--callers", type=int, nargs="+", default=[1, 16, 512])
+    add("--requests", nargs="+", choices=["write", "read"], default=["write", "read"])
+    add("--workloads", nargs="+", choices=KEYS, default=list(KEYS))
+    add("--systems", nargs="+", choices=[*SYSTEMS, *PYSYNCOBJ], default=["shoal", *PYSYNCOBJ])
+    add("--baseline", type=Path, metavar="CHECKOUT")
+    add("--uvloop", metavar="PYTHON")
+    options = parser.parse_args(arguments)
+    clusters = {system: (system,) for system in options.systems}
     if options.baseline:
         if not (options.baseline / "shoal").is_dir():
             parser.error(f"{options.baseline} is not a checkout of Shoal")
-        clusters["baseline"] = "counter", options.baseline
-    loads = [(callers, options.seconds) for callers in options.callers]
-    cells = defaultdict(dict)
+        clusters["baseline"] = "example", options.baseline.resolve()
+    if options.uvloop:
+        clusters["uvloop"] = "shoal", ROOT, options.uvloop
+    rows = defaultdict(dict)
     for _ in range(options.rounds):
-        for name, cluster in clusters.items():
-            for job, callers, *figures in run_cluster(*cluster, loads):
-                cells[job, callers].setdefault(name, []).append(figures)
-    report(clusters, cells)
+        for name in options.workloads:
+            callers = [max(options.callers)] if name in WRITES_MIN else options.callers
+            loads = [(job, each, options.seconds) for job in options.requests for each in callers]
+            for system, cluster in clusters.items():
+                if KEYS[name] or system != "coordinator":
+                    for job, number, *figures in run_cluster(name, loads, *cluster):
+                        rows[name, job, number].setdefault(system, []).append(figures)
+    report(list(clusters), rows)
 
 
 if __name__ == "__main__":
