@@ -5,7 +5,6 @@ profile replaces the built-in one. `--hypothesis-profile` on the command line ov
 """
 
 import argparse
-import fnmatch
 import gc
 import os
 import re
@@ -77,49 +76,18 @@ LEFT_OUT = {
     "slow": "slow tests",
 }
 
-# The files in `tests/shoal` whose tests get the mark `glue`.
-GLUE_TESTS = (
-    "coordination/test_driver_*.py",
-    "coordination/test_signals.py",
-    "drivers/*",
-    "engine/test_fork.py",
-    "metrics/*",
-    "net/*",
-    "serf/test_agent.py",
-    "serf/test_delivery.py",
-    "serf/test_errors.py",
-    "serf/test_glue.py",
-    "serf/test_pool.py",
-    "serf/test_routing.py",
-    "storage/*",
-    "sync/test_driver_*.py",
-    "test_errors.py",
-    "test_platform*.py",
-    "test_timeouts.py",
-    "testing/determinism/*",
-)
-GLUE = re.compile("|".join(fnmatch.translate(f"tests/shoal/{each}") for each in GLUE_TESTS))
-
-# The frozen runtime's folders and their tests. The default suite collects only the glue's tests
-# there.
-RUNTIME = re.compile(
-    r"tests/runtime/.*\.py|shoal/(command|compat|consul|demos|engine|etcd|frontend|member|node|objects"
-    r"|parsing|portable|process|remote|testing|visualise|zookeeper)/.*\.py"
-)
+# The default suite omits the runtime's tests, and the doctests of `shoal`, most of which are the
+# runtime's.
+RUNTIME = ("tests/runtime", "shoal")
 
 # These need the extras `test` and `examples`, and the README installs only `test-toolkit`. The
 # default suite omits them, and the CI stage `extras` runs their quick tests.
 NEEDS_EXTRAS = (
-    "shoal/etcd_api",
     "tests/interop",
     "tests/shoal/coordination/test_surface.py",
     "tests/shoal/examples/test_fastapi_raft.py",
     "tests/shoal/examples/test_second_start.py",
-    "tests/runtime/examples/test_sharded_cache.py",
     "tests/shoal/examples/test_websocket.py",
-    "tests/runtime/logs",
-    "tests/runtime/metrics/test_certificates.py",
-    "tests/runtime/test_smoke.py",
     "tests/test_api_changes.py",
     "tests/test_performance_page.py",
     "tests/test_pickling.py",
@@ -206,7 +174,7 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"--all needs more packages: {INSTALL_EXTRAS}")
     if is_short(config):
         settings.load_profile("few")
-    if omits_runtime(config) or re.fullmatch(r"glue( and (not )?\w+)*", config.option.markexpr):
+    if omits_runtime(config):
         config.pluginmanager.register(Omissions())
     if config.getoption("--uvloop"):
         config.pluginmanager.import_plugin("tests.support.on_uvloop.plugin")
@@ -232,17 +200,11 @@ class Omissions:
 
     def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
         name = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
-        if name in NEEDS_EXTRAS and omits_runtime(config):
-            return True
-        is_glue = GLUE.match(name) or GLUE.match(f"tests/{name}")  # tests mirror the source
-        is_runtime = RUNTIME.fullmatch(name) and not is_glue
-        return True if is_runtime or HELPER.fullmatch(name) else None
+        return True if name in RUNTIME + NEEDS_EXTRAS or HELPER.fullmatch(name) else None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Derive the marks `glue` and `real_time`."""
-    if GLUE.match(item.nodeid.partition("::")[0]):
-        item.add_marker(pytest.mark.glue)
+    """Derive the mark `real_time`."""
     if item.get_closest_marker("interop"):
         item.add_marker(pytest.mark.real_time)
 
@@ -264,7 +226,7 @@ def pytest_terminal_summary(
 ) -> None:
     """Report which tests were deselected, and how to run them."""
     if is_short(config):
-        omitted = ["most tests of the runtime", "tests that need other extras"]
+        omitted = ["the tests of the runtime", "tests that need other extras"]
         runtime = omitted if omits_runtime(config) else []
         left_out = ", ".join([*runtime, *LEFT_OUT.values()])
         remedy = "Replace --quick with --all" if config.getoption("--quick") else "Add --all"

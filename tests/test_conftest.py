@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import GLUE_TESTS, REQUIRE_PEERS, ROOT, SEEDS_DEFAULT
+from tests.conftest import REQUIRE_PEERS, SEEDS_DEFAULT
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow
@@ -126,39 +126,28 @@ def test_quick_applies_the_default_selection_to_a_path(suite: pytest.Pytester) -
     assert suite.runpytest_subprocess("--quick", "--all").ret == pytest.ExitCode.USAGE_ERROR
 
 
-def test_the_glues_tests_are_marked_by_path(suite: pytest.Pytester) -> None:
-    names = ("drivers/nested/test_a", "coordination/test_driver_b", "coordination/test_c")
-    suite.makepyfile(**{f"tests/shoal/{name}": "def test_it(): pass" for name in names})
-
-    suite.runpytest_subprocess("-m", "glue").assert_outcomes(passed=2, deselected=1)
-
-
 def test_the_default_suite_omits_the_runtime_but_not_its_glue(suite):
     suite.makeini("[pytest]\ntestpaths = tests")
     (suite.mkdir("tests") / "conftest.py").write_text((suite.path / "conftest.py").read_text())
     (suite.path / "conftest.py").unlink()
-    names = ("drivers/test_a", "testing/determinism/test_b", "test_other", "testing/test_c")
-    suite.makepyfile(**{f"tests/shoal/{name}": "def test_it(): pass" for name in names})
+    names = ("shoal/drivers/test_a", "shoal/coordination/test_b", "test_other", "runtime/test_c")
+    suite.makepyfile(**{f"tests/{name}": "def test_it(): pass" for name in names})
 
     short = suite.runpytest_subprocess()
     short.assert_outcomes(passed=3)
-    short.stdout.fnmatch_lines(["Left out: most tests of the runtime*"])
-    for asked in (["--all"], ["--quick", "tests/shoal"], ["-m", "glue or not glue"]):
+    short.stdout.fnmatch_lines(["Left out: the tests of the runtime*"])
+    for asked in (["--all"], ["--quick", "tests"], ["-m", "not interop"]):
         suite.runpytest_subprocess(*asked).assert_outcomes(passed=4)
 
 
 def test_the_default_suite_imports_neither_the_runtime_nor_unused_helpers(suite):
     suite.makeini("[pytest]\ntestpaths = shoal tests\naddopts = --doctest-modules")
-    names = ("shoal/testing/determinism/wanted", "shoal/etcd/frozen", "tests/benchmarks/bench_it")
+    names = ("tests/test_wanted", "shoal/etcd/frozen", "tests/benchmarks/bench_it")
     suite.makepyfile(**dict.fromkeys(names, '""">>> pass"""'))
     (suite.path / "conftest.py").rename(suite.path / "tests/conftest.py")
 
     suite.runpytest_subprocess().assert_outcomes(passed=1)
     suite.runpytest_subprocess("--all").assert_outcomes(passed=3)
-
-
-def test_each_pattern_of_the_glues_tests_matches_a_file() -> None:
-    assert [each for each in GLUE_TESTS if not any((ROOT / "tests/shoal").glob(each))] == []
 
 
 def test_the_default_suite_omits_what_needs_other_extras(suite: pytest.Pytester) -> None:

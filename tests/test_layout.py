@@ -438,15 +438,30 @@ def test_an_upward_import_is_found():
     assert upward_imports(graph) == ["shoal.etcd.a imports shoal.command.b"]
 
 
-def test_the_glue_imports_nothing_of_the_runtime():
-    patterns = (ROOT / ".ci" / "glue.txt").read_text().split()
-    patterns = [each.removesuffix(".py").replace("/*", "*").replace("/", ".") for each in patterns]
-    graph = dependencies(runtime())
-    glue = {name for pattern in patterns for name in fnmatch.filter(graph, pattern)}
+def toolkit_modules(graph):
+    """Return the modules of each paragraph of the toolkit's list: the glue, and the recipes."""
+    for paragraph in (ROOT / ".ci" / "glue.txt").read_text().split("\n\n"):
+        paths = [each.removesuffix(".py") for each in paragraph.splitlines() if each[0] != "#"]
+        found = [fnmatch.filter(graph, each.replace("/*", "*").replace("/", ".")) for each in paths]
+        assert all(found), paragraph
+        yield set().union(*found)
 
-    assert [pattern for pattern in patterns if not fnmatch.filter(graph, pattern)] == []
+
+def test_the_toolkit_imports_nothing_of_the_runtime():
+    graph = dependencies(runtime())
+    glue, recipes = toolkit_modules(graph)
+    outside = {name: graph[name] - glue - recipes for name in glue | recipes}
+
     assert {"shoal.drivers", "shoal.disk", "shoal.metrics", "shoal.serf.agent"} <= glue
-    assert {name: graph[name] - glue for name in glue if graph[name] - glue} == {}
+    assert {name: found for name, found in outside.items() if found} == {}
+
+
+def test_only_the_coordinators_of_the_glue_import_the_recipes():
+    graph = dependencies(runtime())
+    glue, _ = toolkit_modules(graph)
+
+    folders = {name.split(".")[1] for name in glue if graph[name] - glue}
+    assert folders == {"compat", "coordination", "sync"}
 
 
 def test_the_runtimes_decision_logic_and_its_imports_are_pure() -> None:

@@ -14,16 +14,31 @@ The methods are the same as in the asyncio classes, without `await`. Any thread 
 including under gevent. Use `shoal.sync.timeout` to limit how long a call blocks.
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from shoal.sync.blocking import timeout
-from shoal.sync.client import Client, connect
 from shoal.sync.driver_coordinator import DriverCoordinator
 from shoal.sync.lock import Hold, Lock, Semaphore
-from shoal.sync.member import Member
-from shoal.sync.node import Node
-from shoal.sync.objects import Replicated
 from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
-from shoal.sync.states import States
 from shoal.sync.store import Coordinator
+
+if TYPE_CHECKING:
+    from shoal.sync.client import Client, connect
+    from shoal.sync.member import Member
+    from shoal.sync.node import Node
+    from shoal.sync.objects import Replicated
+    from shoal.sync.states import States
+
+#: The module of each name that needs the runtime, and is therefore imported on first use.
+_HOMES = {
+    "Client": "client",
+    "connect": "client",
+    "Member": "member",
+    "Node": "node",
+    "Replicated": "objects",
+    "States": "states",
+}
 
 __all__ = [
     "Barrier",
@@ -45,3 +60,19 @@ __all__ = [
     "connect",
     "timeout",
 ]
+
+
+def _load(name: str) -> object:
+    if name not in _HOMES:
+        raise AttributeError(f"module 'shoal.sync' has no attribute {name!r}")
+    value: object = getattr(import_module(f"shoal.sync.{_HOMES[name]}"), name)
+    globals()[name] = value
+    return value
+
+
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
+    __getattr__ = _load
+
+
+def __dir__() -> list[str]:
+    return sorted(__all__)

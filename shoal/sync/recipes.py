@@ -18,7 +18,7 @@ from shoal.coordination.worker import GRACE
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning
-from shoal.member.options import check_count
+from shoal.parsing.arguments import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.lock import Acquirable, Hold, Lock
 from shoal.sync.worker import HandlerThreads, check_blocking

@@ -86,6 +86,15 @@ def test_the_manuals_node_imports_only_what_it_uses(tmp_path):
     assert not loaded.intersection(UNUSED)
 
 
+def test_the_blocking_coordinator_of_a_driver_loads_nothing_of_the_runtime(tmp_path):
+    program = "import sys; from shoal.sync import DriverCoordinator, Lock; print(*sys.modules)"
+
+    loaded = set(finish(start(program, tmp_path)).split())
+
+    assert "shoal.sync.driver_coordinator" in loaded
+    assert not loaded.intersection({"shoal.node", "shoal.member", "shoal.remote"})
+
+
 @pytest.mark.skipif(sys.platform == "win32", reason="the server reads a pipe with asyncio")
 def test_a_server_imports_nothing_for_its_peers(tmp_path):
     with start(SERVER, tmp_path) as server:
