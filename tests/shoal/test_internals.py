@@ -1,0 +1,177 @@
+"""Other projects' internals still are as the toolkit expects.
+
+Most of these uses have a fallback, so a new Python or dependency would otherwise change their
+behaviour without an error. CI runs this file on each supported Python, and with the lowest and the
+newest dependencies. `drivers/test_refusals.py` does the same for httpx and aiohttp.
+"""
+
+import asyncio
+import gc
+import threading
+from concurrent.futures import Future
+from contextlib import suppress
+
+import anyio.to_thread
+import pytest
+from sortedcontainers import SortedList
+
+from kvstore.state.tree import Records
+from shoal import timeouts
+from shoal.compat import long_holds
+from shoal.coordination import signals
+from shoal.engine.loop import Loop
+from tests.support.loops import on_both_loops
+
+pytestmark = pytest.mark.real_time
+
+
+async def forever():
+    await asyncio.Event().wait()
+
+
+@on_both_loops
+def test_only_the_main_task_has_the_callback_that_stops_the_loop(run):
+    async def main():
+        other = asyncio.create_task(asyncio.sleep(0))
+        other.add_done_callback(id)
+        found = signals._is_main(asyncio.current_task()), signals._is_main(other)
+        await other
+        return found
+
+    assert run(main()) == (True, False)
+
+
+def test_the_collector_shows_the_exception_that_a_suspended_coroutine_handles():
+    async def clean_up():
+        try:
+            await forever()
+        finally:
+            await asyncio.sleep(0)
+
+    async def outer():
+        await clean_up()
+
+    async def main():
+        task = asyncio.create_task(outer())
+        await asyncio.sleep(0)
+        task.cancel()
+        before = list(signals._handled(task))
+        await asyncio.sleep(0)
+        during = {type(each) for each in signals._handled(task)}
+        with suppress(asyncio.CancelledError):
+            await task
+        return before, during
+
+    assert asyncio.run(main()) == ([], {asyncio.CancelledError})
+
+
+def test_the_collector_lists_a_future_by_its_class_unless_it_is_frozen():
+    class Listed(Future):
+        pass
+
+    future = Listed()
+    assert any(each is future for each in gc.get_referrers(Listed))
+    gc.freeze()
+    assert not any(each is future for each in gc.get_referrers(Listed))
+
+
+def test_a_threadsafe_future_leads_to_its_task_and_shows_its_waiters():
+    async def work():
+        tasks.append(asyncio.current_task())
+        started.set()
+        await finish.wait()
+
+    async def main():
+        future = asyncio.run_coroutine_threadsafe(work(), asyncio.get_running_loop())
+        await started.wait()
+        assert long_holds._is_working(future, tasks)
+        assert not long_holds._is_working(future, ())
+        waiter = asyncio.create_task(asyncio.to_thread(future.result))
+        try:
+            async with asyncio.timeout(20):
+                while long_holds._is_working(future, tasks):  # noqa: ASYNC110
+                    await asyncio.sleep(0.001)
+        finally:
+            finish.set()
+            await waiter
+
+    tasks, started, finish = [], asyncio.Event(), asyncio.Event()
+    asyncio.run(main())
+
+
+def test_a_thread_of_anyio_is_found_and_counts_only_while_it_works():
+    def work():
+        thread = threading.current_thread()
+        return thread, thread in long_holds._find_work([hold])
+
+    async def main():
+        thread, is_found = await anyio.to_thread.run_sync(work)
+        assert is_found
+        async with asyncio.timeout(20):
+            while long_holds._is_working(thread, ()):  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+        assert thread.is_alive()
+
+    hold = long_holds.Acquisition.__new__(long_holds.Acquisition)
+    hold.owner = None
+    asyncio.run(main())
+
+
+def test_anyio_records_exactly_the_tasks_that_are_in_its_scopes():
+    async def find():
+        return timeouts._task_under_anyio()
+
+    async def main():
+        with anyio.CancelScope():
+            assert await find() is asyncio.current_task()
+            assert await asyncio.create_task(find()) is None
+
+    asyncio.run(main())
+
+
+def test_only_a_timer_of_uvloop_with_a_delay_has_a_time():
+    async def main():
+        loop = asyncio.get_running_loop()
+        handles = [loop.call_later(each, id, None) for each in (0.0001, timeouts._UVLOOP_TICK)]
+        return [hasattr(each, "when") for each in handles]
+
+    assert pytest.importorskip("uvloop").run(main()) == [False, True]
+
+
+def test_asyncio_calls_the_methods_that_the_blocking_api_overrides():
+    class Observed(Loop):
+        def _read_from_self(self):
+            called.add("wake")
+            super()._read_from_self()
+
+        async def _accept_connection2(self, *arguments, **options):
+            if any(isinstance(each, asyncio.Server) for each in arguments[2:]):
+                called.add("accept")
+            await super()._accept_connection2(*arguments, **options)
+
+    async def main():
+        await asyncio.to_thread(int)
+        async with await asyncio.start_server(lambda _, it: it.close(), "127.0.0.1") as server:
+            reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
+            await reader.read()
+            writer.close()
+
+    called = set()
+    with asyncio.Runner(loop_factory=Observed) as runner:
+        runner.run(main())
+    assert called == {"wake", "accept"}
+
+
+def test_a_sorted_list_has_only_the_fields_that_the_store_maintains():
+    keys = SortedList(range(5000))
+
+    assert set(vars(keys)) == {"_len", "_load", "_lists", "_maxes", "_index", "_offset"}
+    assert [each for sublist in keys._lists for each in sublist] == list(range(keys._len))
+    assert keys._maxes == [sublist[-1] for sublist in keys._lists]
+
+
+def test_the_collector_keeps_tracking_the_records_of_a_store():
+    records = Records(key=(1, b"value"))
+    gc.collect(1)
+
+    assert gc.is_tracked(records)
