@@ -129,7 +129,7 @@ INTERNAL = {
     "raft.groups.Groups": "pump_state",
     "raft.groups.HostMonitor": "heartbeats due changed",
     "shoal.drivers.GroupsDriver": "constructed_with",
-    "kvstore.Store": "pending_changes delays upgrade records state importer continuation",
+    "kvstore.Store": "pending_changes delays upgrade records state",
     "shoal.drivers.RaftDriver": "constructed_with start_command withdraw_command",
 }
 
@@ -350,7 +350,8 @@ def render(page: str) -> str:
         if path in FIRST:
             own |= {"members": members(path, values[name]), "group_by_category": False}
         target = f"{path}.{name}" if SHADOWED.get(module) == name else path
-        parts.append(_directive(target, heading_level=2, **own))
+        # The page's index ends at level 3, so it omits each class's members.
+        parts.append(_directive(target, heading_level=3, **own))
     return "\n".join(parts)
 
 
