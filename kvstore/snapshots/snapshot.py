@@ -64,7 +64,7 @@ from kvstore.errors import DecodeError, ImportRefused
 from kvstore.snapshots.export import SECTIONS, Batch, Scalar, View
 from kvstore.snapshots.frames import FOOTER, OPTIONAL, FrameReader, FrameWriter
 from kvstore.snapshots.row_forms import decode_rows, encode_rows
-from kvstore.state.digest import LEFT_OUT, header_hash, rows_hash, total
+from kvstore.state.digest import LEFT_OUT, header_hash, packed_rows_hash, rows_hash, total
 from kvstore.steps import Steps, complete
 
 Restored = TypeVar("Restored")
@@ -256,9 +256,12 @@ def _frames(
             rows, size = [], 0
         section = name
         counts[name] = counts.get(name, 0) + len(batch)
-        if name not in LEFT_OUT:
-            digest += rows_hash(name, batch)
-        for row in encode_rows(name, batch):
+        encoded = list(encode_rows(name, batch))
+        if name not in LEFT_OUT:  # Entries are hashed in the form in which they are written.
+            digest += (
+                packed_rows_hash(name, encoded) if name == "entries" else rows_hash(name, batch)
+            )
+        for row in encoded:
             rows.append(row)
             size += len(row)
             if size >= PIECE_SIZE:

@@ -37,11 +37,7 @@ def row_hash(section: str, row: object) -> int:
 
     The row must be serialisable with msgpack.
     """
-    return _hash(msgpack.Packer().pack((section, row)))
-
-
-def _hash(packed: bytes) -> int:
-    return int.from_bytes(blake2b(packed, digest_size=8).digest(), "big")
+    return int.from_bytes(blake2b(msgpack.Packer().pack((section, row)), digest_size=8).digest())
 
 
 def rows_hash(section: str, rows: Iterable[Any]) -> int:
@@ -49,8 +45,18 @@ def rows_hash(section: str, rows: Iterable[Any]) -> int:
 
     An ACL policy, role or token is hashed as the tuple of its fields.
     """
-    pack = msgpack.Packer().pack
-    return sum(_hash(pack((section, _plain(row)))) for row in rows)
+    return packed_rows_hash(section, map(msgpack.Packer().pack, map(_plain, rows)))
+
+
+def packed_rows_hash(section: str, rows: Iterable[bytes]) -> int:
+    """Return the sum of `row_hash` over rows that are already serialised."""
+    head = msgpack.Packer().pack((section, None))[:-1]  # None takes one byte.
+    start, value = blake2b(head, digest_size=8).copy, 0
+    for row in rows:
+        hasher = start()
+        hasher.update(row)
+        value += int.from_bytes(hasher.digest())
+    return value
 
 
 def _plain(row: Any) -> object:
@@ -91,7 +97,7 @@ class EntriesDigest:
         self._drop_if_wasteful(tree)
         known, end = self._known, history.sequence
         if known is None or known[1] < history.freed:
-            value = sum(map(_record_hash, tree.records.values()))
+            value = rows_hash("entries", (each[:DIRECTORY] for each in tree.records.values()))
         else:
             value = known[0] + sum(map(change_hash, history.between(known[1], end)))
         self.start(value, end)
