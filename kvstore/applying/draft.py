@@ -5,8 +5,7 @@ the original record of each modified key. `Draft.commit` adds at most one change
 history. A rollback restores the original record of every modified key. Writing in place is cheaper
 than working on a copy, because most transactions succeed.
 
-A deletion of many keys is deferred, and the commit performs it in slices. Until then the keys are
-still in the state, so an operation must first `expose` the range that it uses.
+A deletion of many keys is deferred until the commit; `kvstore.state` has its invariants.
 """
 
 from __future__ import annotations

@@ -73,9 +73,8 @@ class State:
         guarded: Whether access control is enabled.
         limited: Whether there are quotas.
         sliced: See `Store.sliced`.
-        deferred: The remaining steps of the running command, or None. No read runs them.
-        backlog: The steps that a `sliced` store's last command has left, or None. Until `finish`
-            has run them, only the current records of the keys that they do not affect may be read.
+        deferred: The remaining steps of the running command, or None; see `kvstore.state`.
+        backlog: The steps that a `sliced` store's last command has left, or None.
         affects: Returns whether the `backlog` may still change a key.
         slice_size: The number of keys that one step changes.
     """

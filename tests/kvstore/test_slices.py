@@ -191,6 +191,20 @@ def test_an_open_view_sees_none_of_a_transaction_in_slices():
     assert b"".join(writer) == expected
 
 
+@pytest.mark.parametrize("sliced", [False, True])
+def test_a_counter_does_not_skip_the_keys_that_its_transaction_has_deleted(sliced):
+    store = Store()
+    store.sliced = sliced
+    for number in range(1100):
+        store.apply(Put(f"jobs/{number:010}"))
+    assert store.count("jobs/") > store.state.slice_size
+
+    applied = store.apply(Txn(then=(DeleteRange("jobs/"), Create("jobs/", sequence="counter"))))
+
+    assert applied.result.results[1].key == "jobs/0000000000"
+    assert [*store.range("jobs/").keys] == ["jobs/0000000000"]
+
+
 def test_a_deletion_that_is_undone_changes_nothing():
     store = filled(11)
     before = store.revision
