@@ -25,7 +25,8 @@ def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
 
 
 def _session_count(_: object, attribute: Attribute[Any], value: int) -> None:
-    if not SESSIONS_MAX <= value <= (highest := SESSIONS_MAX * VERSION_MAX):
+    highest = SESSIONS_MAX * VERSION_MAX
+    if not SESSIONS_MAX <= value <= highest:
         raise ValueError(f"{attribute.name} must be from {SESSIONS_MAX} to {highest}, not {value}")
 
 

@@ -136,10 +136,9 @@ class Proposals:
     def _complete(self, request: Request, result: object) -> None:
         del self.pending[request.number]
         self._admission.release_applied(request)
-        if type(result) is not bytes:
+        if type(result) is not bytes and self._origin is not None:
             self._evictions.count(result, request.since)
-            if self._origin is not None:
-                result = self._origin.to_client(result)
+            result = self._origin.to_client(result)
         self._emit(RequestCompleted(request.number, result, request.context))
         if not self.pending:
             self.due = inf
