@@ -214,6 +214,9 @@ class Host:
         for name in (hosted.directory_option, *hosted.cluster_options):
             if count > 1 and name in options:
                 raise ValueError(f"{name} cannot be set with servers={count}")
+        directory = options.get(hosted.directory_option)
+        if directory and isinstance(directory, (str, Path)):  # A test may call `os.chdir`.
+            options = {**options, hosted.directory_option: str(Path(directory).absolute())}
         with self._stack as stack:
             memory = _MEMORY if _MEMORY.is_dir() else None
             self._directory = root = Path(tempfile.mkdtemp(prefix=f"shoal-{kind}-", dir=memory))

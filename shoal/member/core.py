@@ -113,7 +113,8 @@ class MemberCore(Running):
         self._tags = dict(check_tags(tags or {}))
         self._keys = read_keys(key)
         self._keyring: Keyring | None = None  # of the latest run
-        self._directory = read_directory(directory)
+        path = read_directory(directory)
+        self._directory = None if path is None else self.platform.fixed_path(path)
         self._gossip = self.platform.gossip_config(gossip_config(profile))
         check_limits(limits)
         self._limits = limits_config(self._gossip, limits, remembers=directory is not None)

@@ -43,6 +43,10 @@ class Platform:
         """Return the gossip configuration to use for the one that the application chose."""
         return config
 
+    def fixed_path(self, path: Path) -> Path:
+        """Return a path that names the same directory after `os.chdir`."""
+        return path.absolute()
+
     def open_snapshot(self, directory: Path, log: MemberLogger) -> SnapshotFile | None:
         """Open the file in which a member remembers its peers; None to remember nothing."""
         directory.mkdir(parents=True, exist_ok=True)

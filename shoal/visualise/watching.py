@@ -63,6 +63,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
         last: The length of the replay in seconds. The replay ends at the failure. The replay is
             also limited to the last 60,000 trace records.
     """
+    file = Path(path).absolute()  # The block may call `os.chdir`.
     records: deque[Record] = deque(maxlen=RECORDS_MAX)
     tracer = record_cluster(cluster, records.append)
     try:
@@ -71,7 +72,7 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
         tracer.broke(error)  # this also ensures at least one record
         film = Film("failure", title="A simulation failed", about=_ABOUT, speed=0.1)
         film.stages.append(Stage(records=last_seconds(records, last)))
-        Path(path).write_text(page([film]), encoding="utf-8")
+        file.write_text(page([film]), encoding="utf-8")
         error.add_note(f"to watch the last seconds of the simulation, open {path}")
         raise
     finally:

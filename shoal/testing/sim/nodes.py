@@ -308,6 +308,10 @@ class SimulatedPlatform(NodePlatform):
     async def probe_key(self, peer: Address, key: bytes) -> None:  # noqa: ARG002
         raise Unreachable("the simulated network has no TCP port for gossip")
 
+    def fixed_path(self, path: Path) -> Path:
+        """Keep the path, which is only the key of a simulated directory."""
+        return path
+
     def open_snapshot(self, directory: Path, log: MemberLogger) -> None:  # noqa: ARG002
         return None
 

@@ -125,6 +125,20 @@ def test_the_last_of_two_servers_continues_after_the_other_leaves(tmp_path, monk
     play(story)
 
 
+def test_a_relative_directory_is_unaffected_by_chdir(tmp_path: Path, monkeypatch) -> None:
+    async def story() -> None:
+        monkeypatch.chdir(tmp_path)
+        server = Node("n1", directory="data", bind="127.0.0.1:0")
+        monkeypatch.chdir(elsewhere)
+        async with server:
+            await server.put("a", b"1")
+
+    (elsewhere := tmp_path / "elsewhere").mkdir()
+    play(story)
+    assert {each.name for each in (tmp_path / "data").iterdir()} >= {"store", "members.snapshot"}
+    assert not list(elsewhere.iterdir())
+
+
 def test_a_member_without_a_directory_uses_the_store_of_the_others(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as server, node("web", join=[where(server)]) as member:
