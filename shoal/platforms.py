@@ -13,6 +13,7 @@ import signal
 import socket
 import stat
 import sys
+import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
@@ -61,9 +62,43 @@ _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, 
 _CANNOT_FLUSH: Final = frozenset({1, 5, 6, 32, 50, 87})
 
 
+class _ThisThread(threading.local):
+    wait: Callable[[OSError | None], object] | None = None
+
+
+_this_thread: Final = _ThisThread()
+
+
+def wait_for_descriptors(wait: Callable[[OSError | None], object]) -> None:
+    """Let `with_descriptor` block on this thread, which must not run an event loop.
+
+    `wait` gets the error of each failed attempt, and pauses or raises. It gets None at the end.
+    """
+    _this_thread.wait = wait
+
+
+def with_descriptor(open_: Callable[[], _T]) -> _T:
+    """Call `open_`, and repeat it while no descriptor is free, if this thread may wait.
+
+    `open_` must not write or sync, because a second attempt could hide the loss of data.
+    """
+    if (wait := _this_thread.wait) is None:
+        return open_()
+    try:
+        while True:
+            try:
+                return open_()
+            except OSError as error:
+                if error.errno not in (errno.EMFILE, errno.ENFILE):
+                    raise
+                wait(error)
+    finally:
+        wait(None)
+
+
 def open_binary(path: Path, flags: int, mode: int = 0o644) -> int:
     """Call `os.open`, without the newline translation that Windows applies by default."""
-    return os.open(path, flags | getattr(os, "O_BINARY", 0), mode)
+    return with_descriptor(lambda: os.open(path, flags | getattr(os, "O_BINARY", 0), mode))
 
 
 def write_at(descriptor: int, data: bytes | memoryview, position: int) -> int:

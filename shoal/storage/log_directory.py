@@ -26,7 +26,15 @@ from typing import Final
 from raft.stored import SnapshotData
 from raft.wal import SEGMENT_BYTES, Files, WalStorage
 from raft.wal.names import WATERMARK, settled_names
-from shoal.platforms import drop_cache, open_binary, sync_data, sync_parents, sync_path, write_at
+from shoal.platforms import (
+    drop_cache,
+    open_binary,
+    sync_data,
+    sync_parents,
+    sync_path,
+    with_descriptor,
+    write_at,
+)
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 
 __all__ = [
@@ -72,7 +80,7 @@ class LogDirectory(WalStorage):
         raft.wal.WalForeign: A file belongs to a different Raft log, or was written by a later
             version of Shoal.
         OSError: A file operation failed, for example because the disk is full. `write` can also
-            raise this error.
+            raise this error. `RaftDriver` and `GroupsDriver` wait if no file descriptor is free.
 
     Attributes:
         log_id: The log's unique, random 16-byte ID.
@@ -140,7 +148,7 @@ class Directory(Files):
     def __init__(self, path: str | Path | os.PathLike[str]) -> None:
         if not os.fspath(path):
             raise ValueError("path is empty: name a directory for the log")
-        self._path = path = Path(path)
+        self._path = path = Path(path).absolute()  # The program may call `os.chdir`.
         # The open files: the watermark file, and the most recently written other file.
         self._open: dict[str, _Open] = {}
         # Held during each operation, so that `close` on another thread waits for a write.
@@ -188,7 +196,8 @@ class Directory(Files):
         """Return the sorted names of all files in the directory, except the lock file."""
         self._check_process()
         self._check_open()
-        return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
+        paths = with_descriptor(lambda: list(self._path.iterdir()))
+        return sorted(path.name for path in paths if path.name != DirectoryLock.NAME)
 
     def read(self, name: str, begin: int = 0, size: int | None = None) -> bytes:
         """Return at most `size` bytes of a file, starting at offset `begin`.
@@ -199,7 +208,7 @@ class Directory(Files):
         with self._busy, self._naming(name):
             self._check_open()
             self._close_files(name)
-            with (self._path / name).open("rb") as file:
+            with with_descriptor(lambda: (self._path / name).open("rb")) as file:
                 file.seek(begin)
                 return file.read(size)
 

@@ -122,7 +122,8 @@ def disk_stall(runner: Runner, config: Config) -> str:
     since, limit = runner.disk.busy_since, PROBLEM_AFTER * config.election_timeout
     if since is None or time.monotonic() - since <= limit:
         return ""
-    return f"a call of the storage has not returned for over {limit:g} s"
+    stall = f"a call of the storage has not returned for over {limit:g} s"
+    return runner.descriptors.problem or stall
 
 
 def check_replicas(runner: Runner) -> None:

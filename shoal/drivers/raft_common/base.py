@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from raft.statemachine import FailureCode
 from shoal import timeouts
+from shoal.drivers.raft_common.descriptors import DescriptorWait
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_common.workers import Mailbox, Worker
@@ -30,11 +31,14 @@ class BaseRunner(ABC):
     _NOUN: ClassVar[str]
     disk: Worker
 
-    def __init__(self, storage: Any, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, name: str, storage: Any, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self._loop = loop = asyncio.get_running_loop()
         self._storage, self._on_failure = storage, on_failure
         self.mailbox = Mailbox(loop, self.flush)
         self.is_running = self.is_stopped = False
+        self.descriptors = DescriptorWait(name, lambda: self.is_stopped)
         self.failure: BaseException | None = None
         self._is_woken = False  # whether `_on_wake` is scheduled
         self._timer: asyncio.Handle | None = None

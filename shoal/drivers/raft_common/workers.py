@@ -14,7 +14,9 @@ from contextlib import suppress
 from threading import Thread
 from typing import Any, TypeAlias
 
+from shoal.drivers.raft_common.descriptors import DescriptorWait, WaitAbandoned
 from shoal.drivers.raft_common.gil import GilSharing
+from shoal.platforms import wait_for_descriptors
 
 Callback: TypeAlias = Callable[[Any], object]
 #: A function for the thread, and the callback for its result. The last job has no callback.
@@ -69,7 +71,10 @@ class Worker:
         busy_since: When the running job began, or None. Only the worker's thread writes it.
     """
 
-    def __init__(self, name: str, mailbox: Mailbox, on_error: Callback) -> None:
+    def __init__(
+        self, name: str, mailbox: Mailbox, descriptors: DescriptorWait, on_error: Callback
+    ) -> None:
+        self._descriptors = descriptors
         self._post, self._gil = mailbox.post, mailbox.gil
         self._on_error = on_error
         self._jobs: queue.SimpleQueue[_Job] = queue.SimpleQueue()
@@ -98,6 +103,7 @@ class Worker:
         return self._finished if self._unfinished and self.thread.is_alive() else None
 
     def _work(self) -> None:
+        wait_for_descriptors(self._descriptors)
         while True:
             job, then = self._jobs.get()
             if then is None:
@@ -107,6 +113,8 @@ class Worker:
                 self.busy_since = time.monotonic()
                 try:
                     self._post(then, job())
+                except WaitAbandoned:
+                    self._is_stopped = True
                 except BaseException as error:  # noqa: BLE001  # The loop raises it.
                     self._is_stopped = True
                     self._post(self._on_error, error)

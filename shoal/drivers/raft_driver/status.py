@@ -132,8 +132,8 @@ def own_problems(runner: Runner) -> Iterator[str]:
         yield lost if runner.discovery else f"{lost}: remove it, and add it under a new name"
     for worker, what in (runner.disk, "storage"), (runner.worker, "application"):
         if is_stalled(runner, worker):
-            limit = problem_after(runner)
-            yield f"a call of the {what} has not returned for over {limit:g} s"
+            stall = f"a call of the {what} has not returned for over {problem_after(runner):g} s"
+            yield runner.descriptors.problem or stall
     if runner.load.lag_problem:
         yield runner.load.lag_problem
 
