@@ -30,7 +30,7 @@ LOGGER = logging.getLogger("shoal.consul.leader")
 
 #: Intervals in seconds. A server polls for leadership and membership changes every `LOOK_FIRST`
 #: seconds until the cluster has its first leader, and about every `LOOK` seconds afterwards. Every
-#: `REPEAT` seconds, the leader rewrites all members to the catalog and deletes obsolete data.
+#: `REPEAT` seconds, the leader compares all members with the catalog, and deletes obsolete data.
 LOOK_FIRST: Final = 0.01
 LOOK: Final = 0.2
 REPEAT: Final = 60.0
@@ -92,7 +92,7 @@ class Leadership:
                     if not is_established or is_newer or repeat_at <= loop.time():
                         await self._establish()
                         replica.gate.has_caught_up = True
-                        self._keeper.forget()
+                        await self._keeper.compare(afresh=not is_established)
                         is_established, repeat_at = True, loop.time() + REPEAT
                     await self._keeper.look()
                     await self._remove_servers()

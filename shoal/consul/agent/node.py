@@ -120,10 +120,10 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         self.broken.set()
 
     def on_output(self, output: object) -> bool:
-        """Also record which members have changed."""
+        """Also record which members have changed. Only the leader needs those that are reaped."""
         if isinstance(output, MembersChanged):
             for member in output.members:
-                if output.change is MemberChange.REAP:
+                if output.change is MemberChange.REAP and not self.leads:
                     self._changed_members.pop(member.name, None)
                 else:
                     self._changed_members[member.name] = None
