@@ -28,7 +28,7 @@ from shoal.consul.state.access import Access
 from shoal.consul.state.acl_gate import NOT_IN_EFFECT
 from shoal.consul.state.calls import Call, encode_call, name_of
 from shoal.consul.state.draft import Draft
-from shoal.consul.state.reader import KEY_WATCH, Found, Reader
+from shoal.consul.state.reader import Found, Reader, watched_by
 from shoal.consul.state.replica import CALL, ConsulReplica, read_answer, split_found
 from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Reading
@@ -283,9 +283,20 @@ class StateClient:
 
         `found` is the result of that read.
         """
-        kind, name = found.watch
-        command: Any = Get(name) if kind == KEY_WATCH else Count(name)
-        data = encode_wait(found.seen, within, encode_command(command))
+        queries = watched_by(found.watch)
+        if len(queries) == 1:
+            await self._wait_for(queries[0], found.seen, within)
+            return
+        waits = [asyncio.create_task(self._wait_for(it, found.seen, within)) for it in queries]
+        try:
+            done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            done.pop().result()
+        finally:
+            for wait in waits:
+                wait.cancel()
+
+    async def _wait_for(self, query: Get | Count, seen: int, within: float) -> None:
+        data = encode_wait(seen, within, encode_command(query))
         try:
             await self._node.requests.read(data, kind=RequestKind.WAIT, timeout=within + 1)
         except ShoalError:

@@ -66,9 +66,10 @@ class Resolver:
         self._found: dict[object, Any] = {}
         self.recursion = Recursion(settings.recursors, self.config.recursor_timeout)
 
-    async def answer(self, name: str, kind: str) -> Answer | None:
+    async def answer(self, name: str, kind: str, limit: int | None = None) -> Answer | None:
         """Return the answer for a name in the Consul domain, or for a reverse lookup.
 
+        The answer for a service or a prepared query has at most `limit` addresses or SRV records.
         Return None for a name in another domain, and for a reverse lookup of an unknown address.
         """
         target = read_name(name, self._domains, is_srv=kind == "SRV")
@@ -77,20 +78,20 @@ class Resolver:
         try:
             if target.kind is Kind.REVERSE:
                 return await self._reverse(name, target.name)
-            found = await self._ours(name, kind, target)
+            found = await self._ours(name, kind, target, limit)
         except ConsulError as error:
             if error.text != "No path to datacenter":
                 return Answer(code="SERVFAIL")
             found = None
         return found or Answer(code="NXDOMAIN", authority=[self._soa()])
 
-    async def _ours(self, name: str, kind: str, target: Target) -> Answer | None:
+    async def _ours(self, name: str, kind: str, target: Target, limit: int | None) -> Answer | None:
         """Return the DNS answer for a name in the Consul domain, or None for NXDOMAIN."""
         if kind == "AXFR":
             return Answer(code="NOTIMP")
         if kind in {"SOA", "NS"}:
             return await self._servers(kind)
-        found = await self._find(name, kind, target, _HOPS_MAX)
+        found = await self._find(name, kind, target, _HOPS_MAX, limit)
         has_soa = target.kind in {Kind.SERVICE, Kind.QUERY}
         if found and has_soa and not found.records and not found.additional:
             return evolve(found, authority=[self._soa()])
@@ -98,7 +99,9 @@ class Resolver:
 
     # --- by kind
 
-    async def _find(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
+    async def _find(
+        self, name: str, kind: str, target: Target, hops: int, limit: int | None = None
+    ) -> Answer | None:
         """Return the answer for a node, service, prepared query or address.
 
         None stands for NXDOMAIN, for example if the service or query has no healthy instances.
@@ -107,9 +110,9 @@ class Resolver:
             case Kind.NODE:
                 return await self._node(name, kind, target, hops)
             case Kind.SERVICE:
-                return await self._service(name, kind, target, hops)
+                return await self._service(name, kind, target, hops, limit)
             case Kind.QUERY:
-                return await self._query(name, kind, target, hops)
+                return await self._query(name, kind, target, hops, limit)
             case Kind.ADDRESS:
                 return address_answer(self.config, name, kind, target.name)
         return None
@@ -125,7 +128,9 @@ class Resolver:
         known = {} if is_ip(address) else await self._look_up([address], kind, hops)
         return node_answer(self.config, name, kind, node, known)
 
-    async def _service(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
+    async def _service(
+        self, name: str, kind: str, target: Target, hops: int, limit: int | None
+    ) -> Answer | None:
         tags = [target.tag] if target.tag else []
         found = await self._recall(target.datacenter, health.service, target.name, tags, {}, "")
         only_passing = self.config.only_passing
@@ -135,9 +140,11 @@ class Resolver:
         self._agent.rng.shuffle(instances)
         known = await self._look_up(names_to_follow(kind, instances), kind, hops)
         ttl = self.config.ttl_of(target.name)
-        return service_answer(self.config, name, kind, ttl, instances, known)
+        return service_answer(self.config, name, kind, ttl, instances, known, limit)
 
-    async def _query(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
+    async def _query(
+        self, name: str, kind: str, target: Target, hops: int, limit: int | None
+    ) -> Answer | None:
         agent = self._agent
         here, seed = agent.settings.node_name, agent.rng.getrandbits(32)
         found = await self._read(target.datacenter, queries.execute, target.name, here, "", seed)
@@ -153,7 +160,7 @@ class Resolver:
         written = query["DNS"]["TTL"]
         service = query["Service"]["Service"].lower()
         ttl = parse_duration(written) // SECOND if written else self.config.ttl_of(service)
-        answer = service_answer(self.config, name, kind, ttl, instances, known)
+        answer = service_answer(self.config, name, kind, ttl, instances, known, limit)
         return evolve(answer, for_subnet=True)
 
     async def _reverse(self, name: str, address: str) -> Answer | None:
@@ -224,7 +231,7 @@ class Resolver:
         *args: P.args,
         **options: P.kwargs,
     ) -> Any:
-        """Call the read function `function`, and cache the result until the state changes.
+        """Call the read function `function`, and cache the result until a record changes.
 
         The result is cached only if this agent is a server, `datacenter` is the local datacenter,
         and `allow_stale` is set. Caching helps because DNS queries are far more frequent than
@@ -237,7 +244,7 @@ class Resolver:
         here = datacenter in {"", self._agent.settings.datacenter}
         if replica is None or not (here and self.config.allow_stale and replica.is_serving()):
             return await self._read(datacenter, function, *args, **options)
-        version = replica.store.applied_index
+        version = replica.records_version
         if version != self._version or len(self._found) == _FOUND_MAX:
             self._version, self._found = version, {}
         key = function, self._agent.tokens.get("default"), repr(args)

@@ -148,7 +148,9 @@ class DnsServer(asyncio.DatagramProtocol):
             return await self._find(question, is_tcp=is_tcp)
 
     async def _find(self, question: Question, *, is_tcp: bool) -> bytes:
-        answer = await self._resolver.answer(question.name, question.type)
+        # A record has at least 16 bytes, so this many cannot fit, and still cause truncation.
+        size = 65_535 if is_tcp else max(512, question.message.payload)
+        answer = await self._resolver.answer(question.name, question.type, size // 16 + 1)
         recursion = self._resolver.recursion
         recurses = bool(recursion)
         if answer is None and recurses:

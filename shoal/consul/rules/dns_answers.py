@@ -119,7 +119,7 @@ def address_records(name: str, kind: str, ttl: int, address: str, known: Known) 
 # --- services
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=65_536)
 def is_ip(address: str) -> bool:
     """Return whether a string is an IP address rather than a host name."""
     try:
@@ -160,6 +160,7 @@ def service_answer(
     ttl: int,
     instances: Iterable[Mapping[str, Any]],
     known: Known,
+    limit: int | None = None,
 ) -> Answer:
     """Return the DNS answer with the addresses of a service's instances.
 
@@ -167,11 +168,14 @@ def service_answer(
     record must have no other records (RFC 1034, 3.6.2). The answer therefore contains a CNAME
     record only if no instance has an IP address of the requested type. In that case, only the first
     instance with a host name is included. An SRV query is answered with SRV records instead.
+    The answer ends after `limit` records.
     """
     if kind == "SRV":
-        return _srv_answer(config, question, ttl, instances, known)
+        return _srv_answer(config, question, ttl, instances, known, limit)
     addresses, aliases = list[Record](), list[Record]()
     for place in dict.fromkeys(map(address_of, instances)):
+        if len(addresses) == limit:
+            break
         if is_ip(place):
             addresses += address_records(question, kind, ttl, place, known)
         elif not aliases:
@@ -185,10 +189,13 @@ def _srv_answer(
     ttl: int,
     instances: Iterable[Mapping[str, Any]],
     known: Known,
+    limit: int | None,
 ) -> Answer:
     records, additional = list[Record](), list[Record]()
     seen = set()
     for instance in instances:
+        if len(records) == limit:
+            break
         node, service = instance["Node"], instance["Service"]
         port = service.get("Port", 0) & _PORT_MAX  # truncated to 16 bits, as in Go
         place = node["Node"], service["Address"], port

@@ -29,7 +29,7 @@ from shoal.consul.state.inventory import (
     tagged,
 )
 from shoal.consul.state.members import SERF_HEALTH
-from shoal.consul.state.reader import Found, Reader
+from shoal.consul.state.reader import Found, Reader, tables_watch
 from shoal.consul.state.registering import (
     delete_check,
     delete_node,
@@ -266,13 +266,13 @@ def node(state: Reader, name: str) -> Found:
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
-        return Found(None, 0)
+        return Found(None, 0, tables_watch("nodes"))
     shown = [
         tagged(describe_service(service))
         for service in services_of(state, name)
         if state.access.allows("service", service["Service"], READ)
     ]
-    return Found([record, shown], state.changed("nodes", "services"))
+    return state.found([record, shown], "nodes", "services")
 
 
 def holdings(state: Reader, name: str) -> Found:

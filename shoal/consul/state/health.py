@@ -9,7 +9,6 @@ from typing import Final
 from shoal.consul.state.access import READ
 from shoal.consul.state.coordinates import by_distance
 from shoal.consul.state.inventory import (
-    checks_by_service,
     checks_named,
     checks_of,
     describe_service,
@@ -34,12 +33,11 @@ def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
 
     Only checks on nodes with the metadata `meta` are included.
     """
-    checks_at = cache(partial(checks_by_service, state))
     shown = [
         tagged(check)
         for record, instance in instances_of(state, name)
         if has_meta(record, meta)
-        for check in readable(state, checks_at(record["Node"]).get(instance["ID"], ()))
+        for check in readable(state, _checks(state, record["Node"], instance["ID"]))
     ]
     shown += [
         tagged(check)
@@ -88,7 +86,7 @@ def instances(state: Reader, name: str, tags: list[str], meta: dict[str, str]) -
     ACL token must also have read permission on the node and the service. `Tags` or `ServiceTags`
     may be None in a yielded record; the function `service` replaces None with [].
     """
-    checks_at = cache(partial(checks_by_service, state))
+    checks_at = cache(partial(_checks, state))
     for record, instance in instances_of(state, name):
         if (
             has_tags(instance, tags)
@@ -96,12 +94,16 @@ def instances(state: Reader, name: str, tags: list[str], meta: dict[str, str]) -
             and state.access.allows("node", record["Node"], READ)
             and state.access.allows("service", instance["Service"], READ)
         ):
-            known = checks_at(record["Node"])
             yield {
                 "Node": record,
                 "Service": describe_service(instance),
-                "Checks": known.get("", []) + known.get(instance["ID"], []),
+                "Checks": checks_at(record["Node"], "") + checks_at(record["Node"], instance["ID"]),
             }
+
+
+def _checks(state: Reader, node: str, service_id: str) -> list[Record]:
+    found = state.matching(service_id, "checks", node.lower())
+    return [check for check in found if check["ServiceID"] == service_id]
 
 
 def _node_of(record: Record) -> str:

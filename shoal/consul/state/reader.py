@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from attrs import frozen
 
+from kvstore.commands import Count, Get
 from kvstore.entry import CREATE_REVISION, KEY, MOD_REVISION, VALUE
 from kvstore.store import Store
 from shoal.consul.state.access import Access, Asked
@@ -15,7 +16,8 @@ from shoal.consul.state.tree import ROOT, Record, decode, path, unescape
 
 _T = TypeVar("_T")
 
-#: The keys that a blocking query waits for: `(KEY_WATCH, key)` or `(PREFIX_WATCH, prefix)`.
+#: The keys that a blocking query waits for: `(KEY_WATCH, key)`, `(PREFIX_WATCH, prefix)`, or
+#: `(TABLES_WATCH + "nodes,services", CHANGED)`. Agents of Shoal 1.5 take the last for a prefix.
 Watch: TypeAlias = tuple[str, str]
 
 #: A store key with its value, its `CreateIndex` and its `ModifyIndex`.
@@ -23,6 +25,7 @@ Row: TypeAlias = tuple[str, bytes, int, int]
 
 KEY_WATCH: Final = "key"
 PREFIX_WATCH: Final = "prefix"
+TABLES_WATCH: Final = "tables:"
 
 #: The prefix of the marker keys that record the last change of each table. A blocking query
 #: watches this prefix unless its `Found` sets another `watch`.
@@ -175,7 +178,7 @@ class Reader:
 
         The index is the index of the last recorded change to any of `tables`.
         """
-        return Found(value, self.changed(*tables))
+        return Found(value, self.changed(*tables), tables_watch(*tables))
 
     def _row(self, key: str) -> Row | None:
         entry = self.store.get(key)
@@ -189,6 +192,21 @@ class Reader:
 
     def _keys_matching(self, text: str, table: str, *names: str) -> Iterable[str]:
         return self.lookups.keys(text, table, *names)
+
+
+def tables_watch(*tables: str) -> Watch:
+    """Return the watch for a change to any of `tables`."""
+    if len(tables) == 1:
+        return KEY_WATCH, path("changed", *tables)
+    return TABLES_WATCH + ",".join(tables), CHANGED
+
+
+def watched_by(watch: Watch) -> list[Get | Count]:
+    """Return the store queries that together select the keys of a watch."""
+    kind, name = watch
+    if kind.startswith(TABLES_WATCH):
+        return [Get(path("changed", table)) for table in kind[len(TABLES_WATCH) :].split(",")]
+    return [Get(name) if kind == KEY_WATCH else Count(name)]
 
 
 def _record(row: Row) -> Record:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from inspect import signature
 from typing import Any, Final
 
 import attrs
@@ -62,6 +63,13 @@ _OF_RECORDS: Final = ("catalog.", "coordinates.", "health.", "overview.")
 #: token, and not on the time or on the Raft status.
 _CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
 
+#: The read functions whose last argument names a node from which to sort by distance.
+_SORTED: Final = frozenset(
+    name for name, function in READS.items() if [*signature(function).parameters][-1] == "near"
+)
+#: The prefixes of the store keys that a coordinate update writes.
+_COORDINATES: Final = (path("coordinates", ""), path("changed", "coordinates"))
+
 #: The kinds of read requests, whose payload is an encoded call.
 _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
@@ -103,6 +111,7 @@ class ConsulReplica(Replica):
     is_bounded = revokes_sessions = False
 
     __slots__ = (
+        "_coordinates_version",
         "_invalidation",
         "_keys_index",
         "_pending",
@@ -128,8 +137,7 @@ class ConsulReplica(Replica):
         self.consensus: Callable[[], Record] = dict
         self.is_serving: Callable[[], bool] = lambda: True
         self.lease_index: Callable[[], int | None] = lambda: None
-        # Counts the changes of Consul's own records, which include all ACL records.
-        self._records_version = 0
+        self._records_version = self._coordinates_version = 0
         self._responses: cache.VersionedCache[bytes] = cache.VersionedCache()
         # The changes of a large deletion that `_follow` has not seen, and the end of sessions that
         # the same write has caused.
@@ -151,6 +159,14 @@ class ConsulReplica(Replica):
     def _complete_deletion(self) -> None:
         while self._pending is not None:
             self.follow_deletion()
+
+    @property
+    def records_version(self) -> int:
+        """A count of the changes to Consul's own records, such as the catalog and the ACLs.
+
+        Coordinates are counted separately, because a pool updates them many times a second.
+        """
+        return self._records_version
 
     @property
     def keys_index(self) -> int:
@@ -292,8 +308,11 @@ class ConsulReplica(Replica):
             raise ConsulError(500, NOT_IN_EFFECT)
         self._complete_deletion()
         self._access(call)  # a token can expire without a state change
-        is_of_records = call.name.startswith(_OF_RECORDS)
-        return self._records_version, 0 if is_of_records else self.store.applied_index
+        if not call.name.startswith(_OF_RECORDS):
+            return self._records_version, self.store.applied_index
+        is_sorted = call.name in _SORTED and call.arguments[-1]
+        reads_coordinates = is_sorted or call.name.startswith("coordinates.")
+        return self._records_version, self._coordinates_version if reads_coordinates else 0
 
     def query(self, data: bytes) -> Answer:
         """Serve a read request from another agent.
@@ -465,9 +484,11 @@ class ConsulReplica(Replica):
         of_records = [change for change in changes if change[CHANGED_KEY] <= VISIBLE]
         if len(of_records) < len(changes):
             self._keys_index = self.store.applied_index
-        if of_records:
+        if not all(change[CHANGED_KEY].startswith(_COORDINATES) for change in of_records):
             self._records_version += 1
             self.lookups.follow(of_records)
+        elif of_records:
+            self._coordinates_version += 1
 
 
 def _restoring(reading: Steps[Store], replace: Callable[[Store], None]) -> Steps[bytes]:

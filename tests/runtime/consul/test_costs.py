@@ -15,7 +15,7 @@ from kvstore.entry import Record as Row
 from kvstore.store import Store
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.agent.sync import Sync
-from shoal.consul.state import catalog, health, overview, policies, queries, sessions
+from shoal.consul.state import catalog, health, overview, policies, queries, reader, sessions
 from shoal.consul.state.reader import Reader
 from shoal.consul.state.reader import Row as ReaderRow
 from shoal.consul.state.tree import Record, decode
@@ -78,6 +78,25 @@ def test_the_records_read_grow_no_faster_than_the_job(
         costs.append(read)
 
     assert 0 < costs[1] <= 11 * costs[0]
+
+
+@pytest.mark.parametrize(
+    ("function", "arguments"), [(health.service, ([], {}, "")), (health.checks, ({}, ""))]
+)
+def test_a_look_up_decodes_no_check_of_another_service(function, arguments, monkeypatch) -> None:
+    costs = []
+    for size in (2, 20):
+        state, decoded = State(), []
+        for name in (f"job{number}" for number in range(size)):
+            check = {"Name": name, "ServiceID": name}
+            register(state, "n1", Service={"ID": name, "Service": name}, Check=check)
+        state.read(function, "job0", *arguments)  # builds the node's index
+        with monkeypatch.context() as patched:
+            patched.setattr(reader, "decode", lambda it, to=decoded: to.append(it) or decode(it))
+            assert len(state.read(function, "job1", *arguments).value) == 1
+        costs.append(len(decoded))
+
+    assert 0 < costs[0] == costs[1]
 
 
 def write_policies(state: State, size: int) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import socket
 from contextlib import ExitStack
+from itertools import product
 from typing import Any
 
 import dns.edns
+import dns.flags
 import dns.message
 import dns.name
 import dns.opcode
@@ -27,7 +29,10 @@ from shoal.consul.rules.dns_answers import (
 )
 from shoal.consul.rules.dns_config import DnsConfig, read_dns_config
 from shoal.consul.rules.dns_names import Kind, Target, read_name
+from shoal.consul.state import health
+from shoal.consul.state.calls import READS
 from shoal.consul.testing import server
+from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time
 
@@ -299,6 +304,35 @@ def test_a_name_of_any_bytes_comes_back_as_it_was_sent(label: bytes) -> None:
     told = write_answer(question, Answer(), CONFIG, recurses=False, is_tcp=False)
 
     assert dns.message.from_wire(told).question == asked.question
+
+
+@pytest.mark.slow
+def test_a_large_service_is_read_once_and_only_a_datagrams_records_are_built(monkeypatch) -> None:
+    built, reads = [], []
+    monkeypatch.setattr(
+        dns_server,
+        "write_answer",
+        lambda *args, **more: built.append(len(args[1].records)) or write_answer(*args, **more),
+    )
+    monkeypatch.setitem(READS, "health.service", lambda *a: reads.append(a) or health.service(*a))
+    coordinate = {"Vec": [0.1] * 8, "Error": 1.0, "Adjustment": 0.0, "Height": 0.1}
+    with server(dns_config={"enable_truncate": True}) as consul:
+        host, port = consul.agent.dns_address
+        for number in range(100):
+            node = {"Node": f"n{number}", "Address": f"10.0.0.{number}"}
+            ask(consul, "PUT", "/v1/catalog/register", node | {"Service": {"Service": "web"}})
+        ask(consul, "POST", "/v1/query", {"Name": "web", "Service": {"Service": "web"}})
+        for number, (name, kind) in enumerate(product(["service", "query"], ["A", "SRV"])):
+            ask(consul, "PUT", "/v1/coordinate/update", {"Node": f"n{number}", "Coord": coordinate})
+            ask(consul, "PUT", "/v1/kv/unrelated", number)
+            question = dns.message.make_query(f"web.{name}.consul.", kind, payload=1232)
+            short = dns.query.udp(question, host, port=port, timeout=60)
+            whole = dns.query.tcp(question, host, port=port, timeout=60)
+
+            assert short.flags & dns.flags.TC
+            assert len(short.answer[0]) < built[-2] < len(whole.answer[0]) == 100
+
+    assert len(reads) == 1
 
 
 # --- connections
