@@ -16,11 +16,12 @@ RETRY_PAUSE = 3.0  # the longest average pause, in seconds, while a change is un
 class Agent(Member):
     """A member that tells the servers what should be listed. It stores nothing on disk."""
 
-    def __init__(self, name: str, *, rng: Random, now: float) -> None:
-        super().__init__(name, rng=rng, now=now)
+    def __init__(self, name: str, *, rng: Random, now: float, registry: str | None = None) -> None:
+        super().__init__(name, rng=rng, now=now, registry=registry)
         self.registrations: dict[str, Register] = {}  # by service
         self._rng, self._ids = rng, count(rng.getrandbits(48))
         self._unconfirmed: set[str] = set()  # services
+        self._version = self._confirmed_version = 0
         self._reported: dict[str, str] = {}  # the last status of each service
         self._changed_at = self._send_at = now
         self._incarnation = self._silent_rounds = 0
@@ -34,13 +35,14 @@ class Agent(Member):
         request = Register(self.start_id, service, address)
         validate(request)
         if service not in self.registrations or self.registrations[service].address != address:
-            self.registrations[service] = request
-            self._renew(now)
+            self.registrations[service], self._version = request, next(self._ids)
+            self._renew(self._unconfirmed | {service}, now)
         self.handle_timeout(now)
 
     def leave(self, now: float) -> None:
         """End all registrations. Keep the agent running until `gossip.is_over`."""
         self.registrations.clear()
+        self._unconfirmed.clear()
         self.gossip.leave(now)
         self.handle_timeout(now)
 
@@ -48,7 +50,7 @@ class Agent(Member):
         # Rule 4: the leader may have ended this agent's session, so register again and again.
         if (incarnation := self.gossip.membership.incarnation) != self._incarnation:
             self._incarnation = incarnation  # It rises when the agent refutes its death.
-            self._renew(now)
+            self._renew(set(self.registrations), now)
         if now < self._send_at or self.gossip.events.is_leaving:
             return
         self._send_round()
@@ -60,23 +62,29 @@ class Agent(Member):
             pause = min(pause, RETRY_PAUSE)
         self._send_at = now + pause * self._rng.uniform(0.5, 1.5)
 
-    def _renew(self, now: float) -> None:
-        """Give all registrations a higher version, which a server must confirm."""
-        version = next(self._ids)
-        for service, request in self.registrations.items():
-            self.registrations[service] = replace(request, version=version, id=next(self._ids))
-        self._unconfirmed = set(self.registrations)
+    def _renew(self, services: set[str], now: float) -> None:
+        """Give some registrations the latest version, which a server must confirm."""
+        for service in sorted(services):
+            request = self.registrations[service]
+            self.registrations[service] = replace(
+                request, version=self._version, id=next(self._ids)
+            )
+        self._unconfirmed = services
         self._changed_at = self._send_at = now
 
     def _send_round(self) -> None:
         if not self._is_served:  # That server, or only the link to it, may be down.
             self._turn += 1
         self._is_served = False
+        if len(self.announcements) >= 3:  # Any other server has been replaced.
+            self._known_servers.clear()
         self._known_servers.update(self.announcements)
         if known := sorted(self._known_servers):
             server = known[self._turn % len(known)]
             for request in self.registrations.values():
-                self.send(server, encode(replace(request, servers=self.servers)))
+                # A server refuses a lower version than it has written, and writes a higher one.
+                version = max(request.version, self._confirmed_version)
+                self.send(server, encode(replace(request, version=version, servers=self.servers)))
         if self.announcements and not self.registrations:  # No reply is due.
             self._silent_rounds = 0
         if self._silent_rounds > 3:
@@ -92,6 +100,7 @@ class Agent(Member):
                     self._silent_rounds, self._is_served = 0, isinstance(reply, Done)
                     if self._is_served:
                         self._unconfirmed.discard(service)
+                        self._confirmed_version = max(self._confirmed_version, request.version)
                     status = f"registered at {request.address}" if request.address else "not listed"
                     self._report(service, reply.reason if isinstance(reply, Error) else status)
 

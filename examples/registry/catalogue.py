@@ -1,4 +1,4 @@
-"""Decides what the servers write, so that the store lists exactly the live agents' services.
+"""Decides what the leader writes, so that the store lists exactly the live agents' services.
 
 Each start of an agent has the session `AGENT/START_ID`, without a TTL. That session owns the keys
 `services/SERVICE/AGENT`, whose values are the instances' addresses. It also owns the key
@@ -39,12 +39,12 @@ def next_command(store: kv.Store, agent: Member, request: Register) -> kv.Comman
     session, key = session_of(agent), prefix(request.service) + agent.name
     version_key = f"versions/{session}"
     entry, written = store.get(key), store.get(version_key)
-    if written and written.flags > request.version:
-        raise ValueError("a later registration has replaced this one")
     wanted = request.address and (request.address, session)
     found = entry and (entry.value.decode(), entry.owner)
-    if written and (written.flags, found) == (request.version, wanted):
+    if written and written.flags >= request.version and found == wanted:
         return None
+    if written and written.flags > request.version:
+        raise ValueError("a later registration has replaced this one")
     # The quota also stops concurrent writes, but each of its refusals costs a log entry.
     if wanted and not entry and store.count(ROOT) >= INSTANCES_MAX:
         raise ValueError(f"the catalogue is full: it has {INSTANCES_MAX} instances")
@@ -55,7 +55,7 @@ def next_command(store: kv.Store, agent: Member, request: Register) -> kv.Comman
     address = request.address
     return kv.Txn(
         then=(
-            kv.Check(version_key, "flags", "<=", request.version),  # Another server may be faster.
+            kv.Check(version_key, "flags", "<=", request.version),  # A later one may be under way.
             kv.Put(version_key, b"", flags=request.version, owner=session),
             kv.Put(key, address.encode(), owner=session) if address else kv.Delete(key),
         )

@@ -16,23 +16,23 @@ from .agent import Agent
 from .client import Client
 from .demo import demonstrate
 from .member import DEFAULT_SERVERS
-from .messages import Deploy, Error, Listing, Lookup
+from .messages import Deploy, Error, Listing, Lookup, named
 from .server import Server
 from .udp import Driver, Stopped, parse_address
 
 
 def run_server(driver: Driver, args: Namespace) -> None:
-    if driver.name not in args.servers:
+    if args.registry is None and driver.name not in args.servers:
         raise ValueError(f"{driver.name} is not one of the --servers {','.join(args.servers)}")
     with closing(LogDirectory(args.directory)) as storage, suppress(Stopped):
-        server = Server(driver.name, storage, rng=Random(), now=monotonic())
+        server = Server(driver.name, storage, rng=Random(), now=monotonic(), registry=args.registry)
         print(f"listening on {driver.name}", flush=True)
         server.join(args.servers, monotonic())
         driver.run(server)
 
 
 def run_agent(driver: Driver, args: Namespace) -> None:
-    agent = Agent(driver.name, rng=Random(), now=monotonic())
+    agent = Agent(driver.name, rng=Random(), now=monotonic(), registry=args.registry)
     for text in args.services:
         service, equals, address = text.partition("=")
         if not equals or service in agent.registrations:
@@ -46,8 +46,12 @@ def run_agent(driver: Driver, args: Namespace) -> None:
     driver.run(agent, until=lambda: agent.gossip.is_over)
 
 
+def make_client(args: Namespace) -> Client:
+    return Client(args.servers, rng=Random(), registry=getattr(args, "registry", None))
+
+
 def look_up(driver: Driver, args: Namespace) -> None:
-    client, index = Client(args.servers, rng=Random()), None
+    client, index = make_client(args), None
     while index is None or args.watch:
         match driver.ask(client, Lookup(args.service, args.near, index)):
             case Listing() as listing if listing.index != index:
@@ -60,7 +64,7 @@ def look_up(driver: Driver, args: Namespace) -> None:
 
 
 def deploy(driver: Driver, args: Namespace) -> None:
-    reply = driver.ask(Client(args.servers, rng=Random()), Deploy(args.version))
+    reply = driver.ask(make_client(args), Deploy(args.version))
     if isinstance(reply, Error):
         sys.exit(f"error: {reply.reason}")
 
@@ -77,7 +81,9 @@ def member_name(text: str) -> str:
 
 def parse_arguments() -> Namespace:
     parser = ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
-    parser.set_defaults(run=lambda driver, _: demonstrate(driver), address="127.0.0.1:0")
+    parser.set_defaults(
+        run=lambda driver, _: demonstrate(driver), address="127.0.0.1:0", registry=None
+    )
     commands = parser.add_subparsers()
 
     command = commands.add_parser("server", help="run one of the three servers")
@@ -101,21 +107,27 @@ def parse_arguments() -> Namespace:
     command.set_defaults(run=deploy, address="0.0.0.0:0")
 
     for command in commands.choices.values():
+        command.add_argument("--registry", metavar="NAME", help="the same for all its commands")
         command.add_argument(
             "--servers",
             type=lambda text: [member_name(each) for each in text.split(",")],
             default=",".join(DEFAULT_SERVERS),
-            help="default: %(default)s",
+            help="with --registry, one suffices; default: %(default)s",
         )
     args = parser.parse_args()
-    if args.run in (run_server, run_agent) and not len(args.servers) == len(set(args.servers)) == 3:
-        parser.error(f"--servers must be three different addresses, not {','.join(args.servers)}")
+    is_unnamed_member = args.run in (run_server, run_agent) and args.registry is None
+    if is_unnamed_member and not len(args.servers) == len(set(args.servers)) == 3:
+        given = ",".join(args.servers)
+        parser.error(
+            f"without --registry, --servers must be three different addresses, not {given}"
+        )
     return args
 
 
 def main() -> None:
     args = parse_arguments()
     try:
+        named(args.registry)  # A bad name must not create a directory.
         with closing(Driver(args.address)) as driver:
             args.run(driver, args)
     except (OSError, ValueError, DirectoryInUse, raft.RaftError) as error:

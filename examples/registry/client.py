@@ -19,9 +19,10 @@ TIMEOUT = 10.0  # seconds; enough for an election
 class Client:
     """Makes one request at a time, without sockets or clocks. It is no member of the pool."""
 
-    def __init__(self, servers: Sequence[str], *, rng: Random) -> None:
+    def __init__(self, servers: Sequence[str], *, rng: Random, registry: str | None = None) -> None:
         self.reply: Reply | None = None
         self._servers, self._rng = deque(servers), rng
+        self._registry = messages.named(registry)
         self._outputs: deque[SendMessage] = deque()
         self._request: Request | None = None
         self._retry_at = self._deadline = inf
@@ -31,7 +32,9 @@ class Client:
         """Start a request. Within `TIMEOUT`, `reply` is its result or an `Error`."""
         messages.validate(request)
         servers = tuple(sorted(self._servers))
-        self._request = replace(request, id=self._rng.getrandbits(53), servers=servers)
+        self._request = replace(
+            request, id=self._rng.getrandbits(53), servers=self._registry or servers
+        )
         self.reply, self._deadline = None, now + TIMEOUT
         self._problem = f"{messages.SILENCE} (tried {', '.join(servers)})"
         self._send(now)

@@ -11,7 +11,7 @@ import vivaldi
 from serfevents import MembersChanged, Status, UserEventReceived
 from shoal import SerfAgent
 
-from .messages import DATAGRAM_SIZE
+from .messages import DATAGRAM_SIZE, named
 
 DEFAULT_SERVERS = ("127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003")
 GOSSIP, RAFT = b"\x01", b"\x02"  # A datagram that is not JSON has one of these, and the label.
@@ -26,10 +26,13 @@ CONFIG = SerfAgent.CONFIG.changed(
 
 
 class Member:
-    """A member of the gossip pool, without sockets or clocks. Its name is its address."""
+    """A member of the gossip pool, without sockets or clocks. Its name is its address.
 
-    def __init__(self, name: str, *, rng: Random, now: float) -> None:
-        self.servers: tuple[str, ...] = ()  # see `join`
+    All members and clients of a registry pass the same `registry`, which is its name.
+    """
+
+    def __init__(self, name: str, *, rng: Random, now: float, registry: str | None = None) -> None:
+        self.servers = named(registry)  # identifies the registry; see `Header` and `join`
         self.start_id = rng.randbytes(8).hex()  # Rule 2: each start has its own identity.
         self.tags = {"start": self.start_id}
         self.gossip = SerfAgent(
@@ -49,10 +52,12 @@ class Member:
         return min(self._tick_at, inf if due is None else due)
 
     def join(self, seeds: Sequence[str | memberlist.Address], now: float) -> int:
-        """Join the pool. The first call's first three seeds are the servers, in any order."""
+        """Join the pool. A registry without a name is identified by the first three seeds."""
         names = list(dict.fromkeys(each if isinstance(each, str) else each[0] for each in seeds))
         if not self.servers and len(names) >= 3:
             self.servers = tuple(names[:3])
+        if names == [self.gossip.name]:  # This member is the only seed, so the others join it.
+            return 0
         request = self.gossip.join([each for each in names if each != self.gossip.name], now)
         self.handle_timeout(now)
         return request

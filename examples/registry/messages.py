@@ -9,7 +9,7 @@ DATAGRAM_SIZE = 8192  # macOS allows little more
 LISTED_MAX = 20  # instances in a reply, so that it fits in a datagram
 WAIT = 2.0  # seconds for which a server holds a look-up that waits for a change
 # Servers ignore another registry's packets, so the sender can only list the possible causes.
-CAUSES = "are down or unreachable, or use other --servers or another key"
+CAUSES = "are down or unreachable, or use another --registry, other --servers or another key"
 SILENCE = f"no server answers: the servers {CAUSES}"
 
 Word = Annotated[str, msgspec.Meta(max_length=64)]
@@ -22,6 +22,16 @@ def check_word(what: str, text: str) -> None:
         raise ValueError(f"a {what} must consist of letters, digits and '._+-', not {text!r}")
 
 
+def named(registry: str | None) -> tuple[str, ...]:
+    """Return `Header.servers` for a registry's name, or () if it has none."""
+    if registry is None:
+        return ()
+    check_word("registry's name", registry)
+    if len(registry) > 64:
+        raise ValueError(f"a registry's name has at most 64 characters, not {len(registry)}")
+    return (registry,)
+
+
 def check_address(text: str) -> None:
     found = re.fullmatch(r"[A-Za-z0-9._-]+:([0-9]{1,5})", text)
     if not (found and 0 < int(found[1]) < 65536):
@@ -31,8 +41,8 @@ def check_address(text: str) -> None:
 class Header(msgspec.Struct, kw_only=True):
     """The fields that every message has.
 
-    A reply has the `id` of its request. A request names the `servers` that it is meant for, so that
-    another registry ignores it.
+    A reply has the `id` of its request. In a request, `servers` has the registry's name, or else
+    its servers' addresses, so that another registry ignores it.
     """
 
     id: Number = 0
@@ -58,6 +68,13 @@ class Register(Message):
         check_word("service", self.service)
         if self.address is not None:
             check_address(self.address)
+
+
+class Forward(Message):
+    """An agent's registration, which a follower passes to the leader."""
+
+    agent: Address
+    request: Register
 
 
 class Lookup(Message):
@@ -115,7 +132,7 @@ class Error(Message):
     reason: str
 
 
-Request = Register | Lookup | Deploy
+Request = Register | Forward | Lookup | Deploy
 Reply = Listing | Done | Error
 
 encode = msgspec.json.encode

@@ -36,8 +36,16 @@ Step = Callable[[Any, str, float], Reply | None]
 class Server(Member):
     """A member that is also one of three Raft servers."""
 
-    def __init__(self, name: str, storage: WalStorage, *, rng: Random, now: float) -> None:
-        super().__init__(name, rng=rng, now=now)
+    def __init__(
+        self,
+        name: str,
+        storage: WalStorage,
+        *,
+        rng: Random,
+        now: float,
+        registry: str | None = None,
+    ) -> None:
+        super().__init__(name, rng=rng, now=now, registry=registry)
         self.replica = kv.Replica()
         raft_id = server_id(name, storage, rng)
         self.machine = InlineStateMachine(
@@ -132,6 +140,8 @@ class Server(Member):
             case Register():
                 if self._sender(request, source, now):
                     self.machine.query(catch_up, now, context=(self._register, request, source))
+            case messages.Forward(agent, registration) if source in self.announcements:
+                self._run(self._begin, registration, agent, now)
             case Lookup():
                 self.machine.query(catch_up, now, context=(self._look_up, request, source))
             case Deploy() if len(self.gossip.members) == 1:
@@ -159,6 +169,12 @@ class Server(Member):
             return None
         if not (command := catalogue.next_command(self.replica.store, agent, request)):
             return Done()
+        if (leader := self.machine.raft.leader) and not self.is_leader:
+            # Rule 1: only the leader's member list counts. After a pause, this server's list is as
+            # old as the requests in its socket's buffer.
+            forward = messages.Forward(source, request, servers=self.servers)
+            self.send(server_name(leader), messages.encode(forward))
+            return None
         step = (lambda *_: Done()) if isinstance(command, kv.Txn) else self._register
         self.machine.submit(kv.encode_command(command), now, context=(step, request, source))
         return None

@@ -102,6 +102,8 @@ def test_a_signal_leaves_no_process_behind(start, tmp_path, name, created):
         ("server 127.0.0.1:0 data", "is not one of the --servers"),
         ("server FREE data --servers FREE", "must be three different addresses"),
         ("agent FREE --servers TAKEN,TAKEN,FREE", "must be three different addresses"),
+        ("server FREE data --registry a,b", "a registry's name must consist of"),
+        (f"server FREE data --registry {'a' * 65}", "at most 64 characters"),
         ("lookup a/b", "service"),
         ("lookup web", "no server answers"),
     ],
@@ -133,7 +135,7 @@ def test_the_guides_commands_and_health_check(start, tmp_path):
         return re.sub(r"127\.0\.0\.1:70\d\d", lambda found: places[found[0]], text)
 
     def run(line, output=log):
-        seeds = ",".join(list(places.values())[:3])
+        seeds = ",".join(list(places.values())[: 3 if "lookup" in line else 1])
         return start(*moved(line).split()[1:], "--servers", seeds, output=output)
 
     def await_listing(*addresses):

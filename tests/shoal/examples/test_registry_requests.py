@@ -1,5 +1,6 @@
 """The requests and limits of `examples/registry`, in virtual time."""
 
+from functools import partial
 from random import Random
 
 import pytest
@@ -7,7 +8,7 @@ import test_registry as example
 from attrs import evolve
 from registry import catalogue, client, member, messages, server
 from registry.agent import Agent
-from registry.messages import Deploy, Done, Error, Lookup, Register, decode, encode
+from registry.messages import Deploy, Done, Error, Forward, Lookup, Register, decode, encode
 from test_registry import AGENTS, SERVERS
 
 import kvstore as kv
@@ -287,9 +288,132 @@ def test_rebuilt_servers_do_not_repeat_an_index(cluster):
 
     after = cluster.ask(Lookup("web", index=before.index))
 
-    assert (after.total, revision()) == (3, old_revision)
-    assert after.index != before.index
+    assert after.total == 3
+    assert after.index - revision() != before.index - old_revision  # even at the same revision
     assert cluster.now - start < messages.WAIT
+
+
+@pytest.mark.parametrize("address", ["n4:81", None])
+@pytest.mark.parametrize("pause", [0, 5])
+def test_a_follower_with_an_old_member_list_restores_no_instance(cluster, address, pause):
+    leader = cluster.leader()
+    follower = next(name for name in SERVERS if name != leader)
+    delayed = encode(cluster.machine("n4").registrations["web"])
+    gossip = cluster.machine(follower).gossip
+    gossip.receive_message = gossip.handle_timeout = lambda *_: None
+    gossip.next_timeout = lambda: None
+    if address:
+        cluster.restart("n4")
+        cluster.call("n4", "register", "web", address)
+    else:
+        cluster.call("n4", "leave")
+    cluster.run(3)
+    before = cluster.tell_server(leader, encode(Lookup("web")))[0]
+    assert "n4:80" not in str(before)
+    cluster.pause(follower)
+    cluster.run(pause)
+    cluster.resume(follower)
+    cluster.run(0.2)
+
+    cluster.call(follower, "receive", delayed, "n4")
+    cluster.run(0.5)
+
+    assert cluster.tell_server(leader, encode(Lookup("web")))[0].index == before.index
+
+
+def test_only_a_server_can_forward_a_registration(cluster):
+    forward = Forward("n4", Register(cluster.machine("n4").start_id, "db", "n4:1", 2**52))
+
+    [reply] = cluster.tell_server(cluster.leader(), encode(forward))
+
+    assert (reply, cluster.listed("db")) == (Error("this server does not handle Forward"), [])
+
+
+@pytest.mark.parametrize("addresses", [["n4:9000"], ["n4:9000", None]])
+def test_one_change_is_one_write_however_many_services_its_agent_has_or_had(monkeypatch, addresses):
+    monkeypatch.setattr(server, "SETTINGS", evolve(server.SETTINGS, digest_interval=3600))
+    cluster = Registry()
+    for address in addresses:
+        for number in range(20):
+            cluster.call("n4", "register", f"job{number}", address)
+        cluster.run(3)
+    cluster.call("n4", "register", "web", "n4:81")
+
+    assert cluster.writes_in(5) == 1
+    assert "n4:81" in cluster.listed("web")
+    assert not any("later" in line for line in cluster.events(str, at="n4"))
+
+
+def test_unchanged_registrations_return_after_their_session_has_ended(cluster):
+    cluster.call("n4", "register", "db", "n4:1")
+    cluster.run(3)
+    leader = cluster.machine(cluster.leader())
+    close = kv.SessionClose(catalogue.session_of(leader.gossip.events.member("n4")))
+    leader.machine.submit(kv.encode_command(close), cluster.clock(cluster.leader()))
+    cluster.call("n4", "register", "db", "n4:2")
+    cluster.run(5)
+
+    assert (sorted(cluster.listed("web")), cluster.listed("db")) == (ALL, ["n4:2"])
+
+
+@pytest.fixture
+def shop(monkeypatch):
+    """A registry with the name `shop`. Members whose names begin with `s` are servers too."""
+
+    def make(birth):
+        options = {"rng": birth.rng, "now": birth.now, "registry": names.get(birth.name, "shop")}
+        if birth.name in SERVERS or birth.name.startswith("s"):
+            storage = WalStorage(birth.disk, log_id=birth.rng.randbytes(16))
+            return server.Server(birth.name, storage, **options)
+        return Agent(birth.name, **options)
+
+    names = {"other": "test", "unnamed": None}
+    monkeypatch.setattr(example, "make", make)
+    monkeypatch.setattr(example, "Client", partial(example.Client, registry="shop"))
+    return Registry()
+
+
+@pytest.mark.parametrize("stops_first", [True, False])
+def test_a_named_registry_moves_to_new_addresses_without_an_outage(shop, stops_first):
+    servers, index = [*SERVERS], shop.ask(Lookup("web")).index
+
+    def look_up_for(seconds):
+        shop.client = example.Client(servers, rng=Random(1))
+        for _ in range(seconds):
+            assert shop.ask(Lookup("web")).index == index
+            shop.run(1)
+
+    for old, new in zip(SERVERS, ["s1", "s2", "s3"], strict=True):
+        if stops_first:
+            shop.crash(old)
+            look_up_for(5)
+        shop.add(new)
+        shop.join(new, servers[-1])
+        servers.append(new)
+        if not stops_first:
+            look_up_for(2)
+            shop.crash(old)
+        servers.remove(old)
+        look_up_for(15)
+
+    shop.call("n4", "register", "web", "n4:81")
+    shop.run(1.5)
+    assert sorted(shop.listed("web")) == ["n4:81", *ALL[1:]]
+    assert shop.machine("n4")._known_servers == set(servers)
+
+
+def test_one_seed_suffices_but_only_with_the_same_name(shop):
+    for name, seeds in {"n7": ["n4"], "other": SERVERS, "unnamed": SERVERS}.items():
+        shop.add(name)
+        shop.join(name, *seeds)
+        shop.call(name, "register", "db", f"{name}:1")
+    shop.run(10)
+
+    assert shop.listed("db") == ["n7:1"]
+    assert shop.events(str, at="other") == [f"db: {messages.SILENCE}"]
+    for registry in "test", None:
+        shop.client = example.Client(SERVERS, rng=Random(1), registry=registry)
+        assert shop.ask(Lookup("db")).reason.startswith(messages.SILENCE)
 
 
 def labels_after(*joins):
