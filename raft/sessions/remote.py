@@ -20,6 +20,10 @@ Three rules keep one slow or silent server from stalling the client:
 3. A slow server may redirect a command. The client repeats it under the same name, which may be a
    balancer's, and races at once. If that finds no other server, it stops following `redirects`.
 
+A server that a crowd of clients overloads adds a retry-after to its refusals. The client then
+pauses, with jitter, even if its command ends. For a while it also races no servers, and waits
+longer for a reply, because further calls would renew the overload.
+
 Source: Raft dissertation 6.1 to 6.3.
 """
 
@@ -62,6 +66,9 @@ _WINDOW_STEP = 0.5
 _WINDOW_AFTER_LOSS = 4
 #: Seconds between a race's original and its copy.
 _HEAD_START = 0.001
+#: A pause lasts from a third of the retry-after to all of it, so that the crowd returns gradually.
+#: The client adds no calls for three times as long.
+_SPREAD = 3
 
 
 class CommandFailed(RaftError):
@@ -150,6 +157,7 @@ class RemoteClient(NoShallowCopy):
     The client sends fewer at a time to an overloaded server, and leaves one that is much slower
     than the others. A driver may block in each call, and then pass the reply to `receive` at once.
     It may also overlap its calls. If they share a limited number of connections, use `abandon`.
+    After a refusal with a retry-after, the client pauses, even if commands time out meanwhile.
 
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
@@ -225,6 +233,7 @@ class RemoteClient(NoShallowCopy):
         self._copy_at = inf
         self._moved_after = 0  # the last attempt before a race was won
         self._redirects = Redirects(retry_timeout, request_timeout)
+        self._paused_until = self._calm_until = -inf  # after a retry-after
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
         """Start a command, and return its request number. `context` is returned with the result."""
@@ -268,7 +277,9 @@ class RemoteClient(NoShallowCopy):
             if command.number in self._pending and number in command.unresolved:
                 self._on_reply(command, number, decoded)
         if is_served:
-            self._served = max(self._served, number)
+            self._served, self._paused_until = max(self._served, number), -inf
+        elif decoded.retry_after:
+            self._on_retry_after(attempt, decoded.retry_after)
         if number in self._in_flight:
             self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
@@ -309,7 +320,8 @@ class RemoteClient(NoShallowCopy):
         """Return the time at which `handle_timeout` is due, or None if no command is pending."""
         if not self._pending:
             return None
-        return min(self._due, self._copy_at, next(iter(self._pending.values())).deadline)
+        due = self._due if self._in_flight else self._resume_at
+        return min(due, self._copy_at, next(iter(self._pending.values())).deadline)
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; an early call is harmless."""
@@ -324,6 +336,14 @@ class RemoteClient(NoShallowCopy):
         self._now = max(self._now, check_time(now))
         return self._now
 
+    @property
+    def _resume_at(self) -> float:
+        return max(self._due, self._paused_until)
+
+    def _restart_timer(self) -> None:
+        calm = min(self._calm_until - self._now, self._request_timeout) / 2
+        self._due = self._now + max(self._reply_timeout, calm)
+
     def _step(self) -> None:
         now = self._now
         self._follow_race()
@@ -331,10 +351,12 @@ class RemoteClient(NoShallowCopy):
             self._on_timeout()
         while self._pending and (oldest := next(iter(self._pending.values()))).deadline <= now:
             cause = self._last_failure or "no reply"
+            if now < self._paused_until:
+                cause += "; an overloaded server has asked the client to pause"
             self._give_up(
                 oldest, "timeout", f"no result within {self._request_timeout:g} s ({cause})"
             )
-        while self._pending and (self._is_confirmed if self._in_flight else self._due <= now):
+        while self._pending and (self._is_confirmed if self._in_flight else self._resume_at <= now):
             if len(self._in_flight) >= self._window or not self._send_next():
                 break
 
@@ -365,7 +387,7 @@ class RemoteClient(NoShallowCopy):
 
     def _send(self, server: str, data: bytes, command: _Command | None, is_retry: bool) -> None:
         if not self._in_flight:
-            self._due = self._now + self._reply_timeout
+            self._restart_timer()
         if command is not None and self._redirects.mark(command.redirects, self._now):
             data = redirectable(data)
         attempt = self._emit(server, data, command, is_retry)
@@ -397,7 +419,7 @@ class RemoteClient(NoShallowCopy):
     def _rivals(self) -> list[str]:
         """Return the other servers if a race is due, unless the window limits the load."""
         has_room = self._is_confirmed and len(self._pending) < self._window
-        if has_room and self._races.is_due(self._now):
+        if has_room and self._calm_until <= self._now and self._races.is_due(self._now):
             return [each for each in self._servers if each != self._server]
         return []
 
@@ -541,7 +563,7 @@ class RemoteClient(NoShallowCopy):
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
                 if self._in_flight and number <= self._overdue:  # Retries queue behind it.
-                    self._due = self._now + self._reply_timeout
+                    self._restart_timer()
 
     def _measure(self, round_trip: float) -> None:
         """Adapt the window to the round trip of a result."""
@@ -582,6 +604,12 @@ class RemoteClient(NoShallowCopy):
         self._races.cancel()
         self._repeat(attempt, f"{self._server}: {reply.reason}")
 
+    def _on_retry_after(self, attempt: Attempt, delay: float) -> None:
+        self._calm_until = self._now + delay * _SPREAD
+        # Otherwise another server serves the client, and this one may only be cut off.
+        if attempt._number > self._served and not attempt._is_copy:  # noqa: SLF001
+            self._paused_until = self._now + self._rng.uniform(delay / _SPREAD, delay)
+
     def _on_slow_server(self, attempt: Attempt, command: _Command, reply: Reply) -> None:
         self._redirects.on_redirect(attempt._number, self._now)  # noqa: SLF001
         command.redirects += 1
@@ -598,7 +626,7 @@ class RemoteClient(NoShallowCopy):
 
     def _answered(self, attempt: int) -> _Command | None:
         if attempt == next(iter(self._in_flight)):
-            self._due = self._now + self._reply_timeout
+            self._restart_timer()
         return self._in_flight.pop(attempt)
 
     def _on_served(self, attempt: int) -> None:

@@ -9,6 +9,7 @@ Source: Raft dissertation 6.2 (leader hints) and 6.3.
 from __future__ import annotations
 
 from enum import IntEnum
+from math import ceil
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
@@ -27,6 +28,7 @@ from raft.sessions.outcomes import (
 
 _VERSION = 1
 _REASON_MAX = 500
+_RETRY_AFTER_MAX = 60  # seconds
 #: Begins the reason with which a slow server drops a `redirectable` request. Clients depend on it.
 SLOW_SERVER = "this server is much slower than the others"
 
@@ -51,6 +53,7 @@ class Reply(NamedTuple):
     reason: str = ""
     leader: str | None = None
     lineage: Lineage = ()
+    retry_after: float = 0.0
 
 
 class _Completed(Protocol):
@@ -66,7 +69,11 @@ class _Failed(Protocol):
 
 
 def encode_reply(
-    request: bytes, outcome: _Completed | _Failed | ProposalDropped, leader: str | None
+    request: bytes,
+    outcome: _Completed | _Failed | ProposalDropped,
+    leader: str | None,
+    *,
+    retry_after: float = 0.0,
 ) -> bytes:
     """Encode a server's reply to a `RemoteClient`.
 
@@ -75,10 +82,15 @@ def encode_reply(
         outcome: The request's `RequestCompleted` or `RequestFailed`, or the `ProposalDropped` that
             `execute` raised.
         leader: The leader's ID, if the server knows it: `server.raft.leader`.
+        retry_after: The most seconds, up to 60, for which the client should call no server. It is
+            sent only if the request was not executed and may be retried.
 
     Raises:
         TypeError: `outcome` is not an outcome of `execute`.
+        ValueError: `retry_after` is not between 0 and 60.
     """
+    if not 0 <= retry_after <= _RETRY_AFTER_MAX:
+        raise ValueError(f"retry_after must be from 0 to 60 seconds, not {retry_after!r}")
     value: object
     lineage = ()
     if isinstance(outcome, ProposalDropped):
@@ -94,8 +106,10 @@ def encode_reply(
             "outcome must be a RequestCompleted, RequestFailed or ProposalDropped, not"
             f" {type(outcome).__name__}"
         )
-    fields = _VERSION, crc32(request), status, value, leader
-    data: bytes = msgpack.packb((*fields, lineage) if lineage else fields)
+    rest: tuple[object, ...] = (lineage,) if lineage else ()
+    if retry_after and status is Status.DROPPED:
+        rest = lineage, ceil(1000 * retry_after)
+    data: bytes = msgpack.packb((_VERSION, crc32(request), status, value, leader, *rest))
     return data
 
 
@@ -136,7 +150,17 @@ def decode_reply(request: bytes, data: bytes) -> Reply:
                 case Status.REGISTERED, int() if value > 0:
                     return Reply(Status.REGISTERED, session=value, lineage=lineage)
                 case Status.DROPPED | Status.UNKNOWN | Status.EXPIRED | Status.REJECTED, str():
-                    reason = value[:_REASON_MAX]
-                    return Reply(Status(status), reason=reason, leader=leader, lineage=lineage)
+                    reason, delay = value[:_REASON_MAX], _read_retry_after(status, rest)
+                    return Reply(Status(status), b"", 0, reason, leader, lineage, delay)
     reason = f"the reply is not from `encode_reply` or `RaftDriver.execute`: {data[:40]!r}"
     return Reply(Status.UNKNOWN, reason=reason)
+
+
+def _read_retry_after(status: int, rest: list[object]) -> float:
+    match status, *rest:
+        case (Status.DROPPED, _, int(milliseconds), *_) if (
+            0 < milliseconds <= 1000 * _RETRY_AFTER_MAX
+        ):
+            return milliseconds / 1000
+        case _:
+            return 0.0

@@ -51,11 +51,13 @@ class RaftClient:
         servers: The names to pass to `call`: those of the servers, or any one name for a load
             balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
-            returns the result. It must make only that request, and not retry it. It needs no
-            timeout, because the client cancels a call whose command has timed out. An exception
-            counts as a lost reply, unless it shows that nothing was sent. httpx and aiohttp show
-            that by failing to connect, if no redirect, retry, hook, middleware or custom transport
-            is involved. Other clients must raise `ConnectionRefusedError`, or raise from one.
+            returns the result. It must make only that request. Do not retry it, in a loop or with a
+            library such as tenacity: an applied command could be reported as having had no effect.
+            It needs no timeout, because the client cancels a call whose command has timed out. An
+            exception counts as a lost reply, unless it shows that nothing was sent. httpx and
+            aiohttp show that by failing to connect, if no redirect, hook, middleware or custom
+            transport is involved. Other clients must raise `ConnectionRefusedError`, or raise from
+            one.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
         batch: Whether commands that are submitted in one turn of the loop share a call. That raises

@@ -1,0 +1,157 @@
+"""The retry-after of a refusal, and a `RemoteClient`'s response to it."""
+
+from math import inf, nan
+from random import Random
+
+import msgpack
+import pytest
+
+import raft.sessions
+from raft import Drop, NotLeader, ProposalDropped
+from raft.sessions import RemoteClient, encode_reply
+from raft.sessions.replies import Status, decode_reply
+from raft.statemachine import RequestCompleted
+from tests.raft.sessions.support import SERVERS, answer, drain, failure, started, wait
+from tests.support.released_packages import released
+
+
+def push_back(client, attempt, seconds, now=0.0):
+    client.receive(attempt, encode_reply(attempt.data, NotLeader(), None, retry_after=seconds), now)
+    return drain(client)
+
+
+# --- the reply
+
+
+@pytest.mark.parametrize(("seconds", "milliseconds"), [(1e-6, 1), (2.5, 2500), (60, 60_000)])
+def test_a_retry_after_is_the_seventh_element(seconds, milliseconds):
+    reply = encode_reply(b"", NotLeader(), None, retry_after=seconds)
+
+    assert msgpack.unpackb(reply)[4:] == [None, [], milliseconds]
+    assert decode_reply(b"", reply).retry_after == milliseconds / 1000
+
+
+@pytest.mark.parametrize("outcome", [RequestCompleted(1, b""), ProposalDropped(Drop.TOO_LARGE)])
+def test_only_a_refusal_that_may_be_retried_has_a_retry_after(outcome):
+    assert encode_reply(b"", outcome, "a", retry_after=5) == encode_reply(b"", outcome, "a")
+
+
+@pytest.mark.parametrize("seconds", [-1, 61, 5000, inf, nan])
+def test_an_invalid_retry_after_is_not_encoded(seconds):
+    with pytest.raises(ValueError, match="retry_after must be from 0 to 60 seconds"):
+        encode_reply(b"", NotLeader(), None, retry_after=seconds)
+
+
+@pytest.mark.parametrize(
+    ("status", "value"), [(2, -1), (2, 60_001), (2, nan), (2, "1"), (2, None), (3, 1000)]
+)
+def test_an_invalid_retry_after_is_ignored(status, value):
+    reply = decode_reply(b"", msgpack.packb([1, 0, status, "no", None, [], value]))
+
+    assert (reply.status, reply.retry_after) == (Status(status), 0)
+
+
+# --- the client
+
+
+def test_clients_pause_for_between_a_third_of_the_retry_after_and_all_of_it():
+    def pause(seed):
+        client = RemoteClient(SERVERS, rng=Random(seed))
+        client.submit(b"", 0.0)
+        assert push_back(client, client.poll(), 9) == []
+        now, (_,) = wait(client)
+        return now
+
+    assert {int(pause(seed)) for seed in range(60)} == {3, 4, 5, 6, 7, 8}
+
+
+def test_the_pause_outlasts_a_command_which_fails_without_effect():
+    client, (attempt,) = started(b"1")
+    assert push_back(client, attempt, 10, now=9.0) == []
+
+    _, (finished,) = wait(client)
+    assert failure(finished) == ("timeout", False)
+    assert "asked the client to pause" in str(finished.outcome)
+    client.submit(b"2", 10.0)
+
+    assert drain(client) == []
+    assert 12 <= client.next_timeout() <= 19
+
+
+def test_a_result_ends_the_pause():
+    client, (first, second) = started(b"1", b"2")
+    push_back(client, first, 10)
+
+    assert answer(client, second, b"", 0.1)[-1].data == first.data
+
+
+def test_a_refusal_that_a_result_has_overtaken_causes_no_pause():
+    client, (first,) = started(b"1")
+    now, (retry,) = wait(client)
+    answer(client, retry, b"", now)
+    push_back(client, first, 10, now)
+
+    client.submit(b"2", now)
+
+    assert client.poll().server == retry.server
+
+
+def test_a_rivals_refusal_causes_no_pause():
+    client, (attempt,) = started(b"1")
+    answer(client, attempt, b"", 0.4)
+    client.submit(b"2", 0.4)
+    original = client.poll()
+    _, (copy,) = wait(client)
+    answer(client, original, b"", 0.8)
+    push_back(client, copy, 10, 0.9)
+
+    client.submit(b"3", 0.9)
+
+    assert client.poll().server == original.server
+
+
+def test_after_the_pause_the_client_adds_no_calls_for_a_while():
+    client, (attempt,) = started(b"1")
+    push_back(client, attempt, 4)
+    now, (attempt,) = wait(client)
+    answer(client, attempt, b"", now + 0.4)
+
+    client.submit(b"2", 5.0)
+    assert client.next_timeout() == 8.5
+    answer(client, drain(client)[0], b"", 5.4)
+
+    client.submit(b"3", 12.0)
+    assert client.next_timeout() == 12.001  # a race
+
+
+# --- mixed releases
+
+
+def attempts_without_a_leader(sessions, refusal):
+    """Return the time and the server of each attempt, and the outcome."""
+    client, now, attempts = sessions.RemoteClient(SERVERS, rng=Random(1)), 0.0, []
+    client.submit(b"", now)
+    while not isinstance(output := client.poll(), sessions.CommandFinished):
+        if output is None:
+            client.handle_timeout(now := client.next_timeout())
+        else:
+            attempts.append((now, output.server))
+            client.receive(output, refusal(output.data), now)
+    return attempts, str(output.outcome)
+
+
+@pytest.mark.slow
+def test_a_client_acts_as_in_1_5_unless_both_sides_know_the_retry_after():
+    def old_server(request):
+        return old.sessions.encode_reply(request, old.errors.NotLeader(), None)
+
+    def new_server(request):
+        return encode_reply(request, NotLeader(), None, retry_after=5)
+
+    old, new = released("raft", "sessions", "errors", release="1.5.0"), raft.sessions
+    before = attempts_without_a_leader(old.sessions, old_server)
+
+    assert encode_reply(b"", NotLeader(), None) == old_server(b"")
+    assert attempts_without_a_leader(new, old_server) == before
+    assert attempts_without_a_leader(old.sessions, new_server) == before
+    assert len(attempts_without_a_leader(new, new_server)[0]) < 7 < 70 < len(before[0])
