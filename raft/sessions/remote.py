@@ -122,7 +122,7 @@ class _Command:
     lineage: Lineage = ()  # of the session's cluster
     serial: int = 0
     redirects: int = 0  # by slow servers
-    copy: Attempt | None = None  # of its latest race
+    copy: Attempt | None = None  # of its latest race, until it is answered or awaited
     # The attempts that may have been executed, or may still be.
     unresolved: set[int] = field(factory=set)
 
@@ -272,6 +272,8 @@ class RemoteClient(NoShallowCopy):
                 self._on_registered(decoded)
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
+            if command.copy == attempt:
+                command.copy = None
             if decoded.status is Status.COMPLETED:
                 self._on_result(attempt)
             if command.number in self._pending and number in command.unresolved:
@@ -484,6 +486,8 @@ class RemoteClient(NoShallowCopy):
     def _on_expired(self, command: _Command) -> None:
         if command.session is self._session:
             self._session = None
+        if self._await_copy(command):
+            return
         if command.unresolved:
             self._fail(command, "session_expired", "its session expired before a reply arrived")
         else:  # No copy was executed, so a new session is safe.
@@ -491,6 +495,26 @@ class RemoteClient(NoShallowCopy):
             self._retries.pop(command.number, None)
             self._queued[command.number] = command
             self._queued.move_to_end(command.number, last=False)
+
+    def _await_copy(self, command: _Command) -> bool:
+        """If only a race's copy may have been executed, treat it as in flight, and return true.
+
+        The rival will probably refuse it too, so the command can still move to a new session.
+        """
+        copy, command.copy = command.copy, None
+        if copy is None:
+            return False
+        number = copy._number  # noqa: SLF001
+        if copy in self._outputs:  # It was never sent.
+            self._outputs.remove(copy)
+            command.unresolved.remove(number)
+        if command.unresolved != {number}:
+            return False
+        if not self._in_flight:
+            self._restart_timer()
+        self._retries.pop(command.number, None)
+        self._in_flight[number] = command
+        return True
 
     def _fail(self, command: _Command, code: _Code, reason: str) -> None:
         self._finish(command, CommandFailed(reason, code, bool(command.unresolved)))
@@ -583,6 +607,10 @@ class RemoteClient(NoShallowCopy):
         number, command = attempt._number, attempt._command  # noqa: SLF001
         if is_served:
             self._on_served(number)
+        elif attempt._is_copy:  # noqa: SLF001  # awaited, after the session expired
+            self._on_served(number)
+            if command is not None and command.session is not None:
+                self._on_expired(command)
         elif command is not None and reply.reason.startswith(SLOW_SERVER):
             self._on_slow_server(attempt, command, reply)
         elif self._is_busy(attempt.server, reply):

@@ -7,6 +7,7 @@ from raft.sessions import (
     Attempt,
     RequestMalformed,
     SessionExpired,
+    SessionRegistered,
     decode_request,
     encode_reply,
 )
@@ -279,6 +280,72 @@ def test_a_command_after_a_long_pause_is_not_raced_so_it_can_move_to_a_new_sessi
     assert client.next_timeout() == 61.0
 
     assert isinstance(answer(client, attempt, SessionExpired(7, 2), 60.0)[0], Attempt)
+
+
+def assert_moves_to_a_new_session(client, register, now):
+    (attempt,) = answer(client, register, SessionRegistered(8, ()), now)
+    assert decode_request(attempt.data).session == 8
+    assert answer(client, attempt, b"2", now)[0].outcome == b"2"
+
+
+@pytest.mark.parametrize("refusal", [SessionExpired(7, 2), NotLeader()])
+@pytest.mark.parametrize("is_copy_first", [False, True])
+def test_a_raced_command_moves_to_a_new_session_once_both_copies_are_refused(
+    refusal, is_copy_first
+):
+    client, original, copy = racing()
+    replies = [(original, SessionExpired(7, 2)), (copy, refusal)]
+    first, second = reversed(replies) if is_copy_first else replies
+
+    assert answer(client, *first, 0.6) == []
+    assert_moves_to_a_new_session(client, *answer(client, *second, 0.7), 0.7)
+
+
+def test_a_copy_that_was_not_polled_is_withdrawn_when_the_session_expires():
+    client, (first,) = started(b"1")
+    answer(client, first, b"", 0.4)
+    (original,) = submit(client, 0.499)
+    client.handle_timeout(0.51)
+
+    assert_moves_to_a_new_session(client, *answer(client, original, SessionExpired(7, 2), 0.6), 0.6)
+
+
+def test_a_copy_that_ran_before_the_session_expired_completes_its_command():
+    client, original, copy = racing()
+    answer(client, original, SessionExpired(7, 2), 0.6)
+
+    assert [each.outcome for each in answer(client, copy, b"2", 0.7)] == [b"2"]
+    assert client.next_timeout() is None
+
+
+def test_a_lost_copy_makes_the_expiry_indeterminate():
+    client, original, copy = racing()
+    answer(client, original, SessionExpired(7, 2), 0.6)
+
+    client.receive(copy, ConnectionResetError(), 0.7)
+
+    assert [*map(failure, drain(client))] == [("session_expired", True)]
+
+
+def test_a_silent_rival_is_awaited_for_one_retry_timeout():
+    client, original, _ = racing()
+    answer(client, original, SessionExpired(7, 2), 0.6)
+
+    now, (retry,) = wait(client)
+
+    assert (now, retry.data) == (1.6, original.data)
+    assert failure(*answer(client, retry, SessionExpired(7, 2), now)) == ("session_expired", True)
+
+
+def test_a_copy_is_awaited_after_its_original_has_timed_out():
+    client, original, copy = racing()
+    now, (retry,) = wait(client)
+    (retry,) = answer(client, retry, NotLeader(), now)
+    assert answer(client, retry, NotLeader(), now) == []  # It backs off.
+
+    assert answer(client, original, SessionExpired(7, 2), now) == []
+    assert wait(client)[0] == now + 1
+    assert answer(client, copy, b"2", now + 1)[0].outcome == b"2"
 
 
 def test_a_cancelled_command_is_not_raced():
