@@ -168,6 +168,29 @@ def test_a_loss_is_a_median_or_worst_value_over_a_tenth_worse(figure, old, new, 
     assert len(list(report("a load", results, "new"))) == is_listed
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "is_listed"),
+    [
+        (([], 0), ([], 2), False),
+        (([], 0), ([], 3), True),
+        (([], 100), ([], 110), False),
+        (([], 9), (["speed"], 0), True),
+        ((["calls"], 0), (["speed"], 0), True),
+        ((["calls", "speed"], 0), (["speed"], 0), False),
+    ],
+)
+def test_one_worse_seed_of_the_sweep_is_a_loss_although_another_is_better(old, new, is_listed):
+    def rows(*verdicts):
+        return [
+            {"seed": seed, "broken": broken, "failed": failed, "late": 0, "opened": 0}
+            for seed, (broken, failed) in enumerate(verdicts)
+        ]
+
+    results = {"old": rows(old, (["failures"], 500)), "new": rows(new, ([], 0))}
+
+    assert len(list(bench_release.report_sweep("R1", results, "new"))) == is_listed
+
+
 def test_refusals_and_failures_do_not_count_as_fast_calls():
     figures = of_calls([("busy", 0), ("busy", 0), ("late", 9), ("ok", 2)])
 

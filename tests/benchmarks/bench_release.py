@@ -1,12 +1,12 @@
 """Runs the same loads on this checkout and on a release, and lists what is over 10 % worse.
 
     python -m tests.benchmarks.bench_release                          against the last release
-    python -m tests.benchmarks.bench_release --old 1.2.0 1.3.0        against two releases
-    python -m tests.benchmarks.bench_release --new 1.3.0 --old 1.2.0  releases or commits
+    python -m tests.benchmarks.bench_release --old 1.3.0 1.4.0        against two releases
+    python -m tests.benchmarks.bench_release --new 1.4.0 --old 1.3.0  releases or commits
     python -m tests.benchmarks.bench_release H4 O --seeds 1 --old     some loads, on this checkout
 
 The loads always come from this checkout, and the packages of a release from Git's history. The
-oldest release with all that the loads need is 1.2.0. Every figure is a count or is in virtual time,
+oldest release with all that the loads need is 1.3.0. Every figure is a count or is in virtual time,
 so a seed gives the same figures in every run on one Python version, however busy the machine is.
 
 To select a load, put its label, such as H4, or its letter before the options. The modules in
@@ -17,10 +17,12 @@ To select a load, put its label, such as H4, or its letter before the options. T
     C   the bytecodes, messages and syncs of one operation   costs.py
     G   gossip among up to 100 `SerfAgent`s                  gossip.py
     O   overloads                                            groups.py, cluster.py
+    R   a remote client's recovery, in 250 random cases      recovery.py
 
 The table shows the median of the seeds, and the worst in parentheses. It omits the figures that are
 zero throughout. A figure is a loss if either value is over 10 % worse than the release's. The exit
-status is 1 after a loss, and 2 if a load could not be measured.
+status is 1 after a loss, and 2 if a load could not be measured. R is compared seed by seed: a seed
+is a loss if it breaks a further property, or if over 10 % and over two more commands fail.
 
 A change to the code can move an election or a batch, as another seed does. If a loss is no larger
 than the difference between the seeds, run that load with more seeds before you judge it.
@@ -37,7 +39,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.benchmarks.release.figures import is_loss, summarize
+from tests.benchmarks.release.figures import SWEEP_TOTALS, is_loss, is_worse_seed, summarize
 from tests.benchmarks.release.measure import LOADS
 from tests.support.releases import LAST, unpack
 from tests.support.source import ROOT
@@ -45,6 +47,8 @@ from tests.support.source import ROOT
 CHECKOUT = "checkout"
 #: These overloads take minutes, and run only if they are selected.
 OPTIONAL = {"O2", "O3", "O5", "O6", "O9", "O10"}
+SWEEP = "R1 recovery of a remote client"
+NAMES = [*LOADS, SWEEP]
 
 
 class NotMeasured(Exception):
@@ -53,12 +57,12 @@ class NotMeasured(Exception):
 
 def select(labels):
     """Return the names of the loads with one of the labels or letters, or of the default loads."""
-    known = {name: {name[0], name.split()[0]} for name in LOADS}
+    known = {name: {name[0], name.split()[0]} for name in NAMES}
     if unknown := set(labels).difference(*known.values()):
         raise NotMeasured(f"unknown loads: {', '.join(sorted(unknown))}; see --list")
     if not labels:
-        return [name for name in LOADS if not known[name] & OPTIONAL]
-    return [name for name in LOADS if known[name].intersection(labels)]
+        return [name for name in NAMES if not known[name] & OPTIONAL]
+    return [name for name in NAMES if known[name].intersection(labels)]
 
 
 def packages_of(version, stack):
@@ -70,15 +74,25 @@ def packages_of(version, stack):
         raise NotMeasured(error.msg) from None
 
 
-def measure(version, folder, name, seeds):
-    """Return the median and the worst value of each figure of a load."""
-    module = "tests.benchmarks.release.measure"
-    command = [sys.executable, "-P", "-m", module, folder, name, *map(str, seeds)]
+def run(version, folder, name, module, *arguments):
+    """Run a module of `release/` on the packages in `folder`, and return its lines of JSON."""
+    module = f"tests.benchmarks.release.{module}"
+    command = [sys.executable, "-P", "-m", module, *map(str, arguments)]
     env = os.environ | {"PYTHONPATH": f"{folder}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
     child = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     if child.returncode:
         raise NotMeasured(f"{name!r} has failed on {version}:\n{child.stderr}")
-    runs = [json.loads(line) for line in child.stdout.splitlines()]
+    return [json.loads(line) for line in child.stdout.splitlines()]
+
+
+def sweep(version, folder, name, seeds):
+    """Return the verdict on each seed, from the first up to the second of `seeds`."""
+    return run(version, folder, name, "recovery", *seeds, "--packages", folder)[0]
+
+
+def measure(version, folder, name, seeds):
+    """Return the median and the worst value of each figure of a load."""
+    runs = run(version, folder, name, "measure", folder, name, *seeds)
     return {figure: summarize(figure, [run[figure] for run in runs]) for figure in runs[0]}
 
 
@@ -102,7 +116,26 @@ def report(name, results, new):
             yield old, f"{name}: {figure} from {cell(row[old])} to {cell(values)}"
 
 
-def compare(names, olds, new, seeds, jobs):
+def verdict(row):
+    return f"{', '.join(row['broken']) or 'passes'}; {row['failed']}"
+
+
+def report_sweep(name, results, new):
+    """Print the totals, and each seed that fails or is a loss. Yield each loss with its version."""
+    print(name)
+    for title, figure in SWEEP_TOTALS.items():
+        print_row(f"    {title}", (f"{sum(map(figure, rows)):,}" for rows in results.values()))
+    for each in zip(*results.values(), strict=True):
+        rows = dict(zip(results, each, strict=True))
+        row = rows[new]
+        better = [old for old in rows if is_worse_seed(rows[old], row)]
+        if better or any(other["broken"] for other in each):
+            print_row(f"    seed {row['seed']}", map(verdict, each), "LOSS" if better else "")
+        for old in better:
+            yield old, f"{name}: seed {row['seed']} from {verdict(rows[old])} to {verdict(row)}"
+
+
+def compare(names, olds, new, seeds, sweep_seeds, jobs):
     """Print the table and the losses, and return whether there are any."""
     versions, losses = dict.fromkeys([*olds, new]), {old: [] for old in olds}
     with ExitStack() as stack:
@@ -110,7 +143,9 @@ def compare(names, olds, new, seeds, jobs):
         pool = ThreadPoolExecutor(jobs)
         stack.callback(pool.shutdown, cancel_futures=True)
         futures = {
-            (name, version): pool.submit(measure, version, folder, name, seeds)
+            (name, version): pool.submit(sweep, version, folder, name, sweep_seeds)
+            if name == SWEEP
+            else pool.submit(measure, version, folder, name, seeds)
             for name in names
             for version, folder in folders.items()
         }
@@ -118,7 +153,7 @@ def compare(names, olds, new, seeds, jobs):
         print_row("median (worst)", versions)
         for name in names:
             results = {version: futures[name, version].result() for version in versions}
-            for old, line in report(name, results, new):
+            for old, line in (report_sweep if name == SWEEP else report)(name, results, new):
                 losses[old].append(line)
     for old, lines in losses.items():
         print(f"\nLosses of {new} against {old}: {len(lines)}", *lines, sep="\n    ")
@@ -133,6 +168,9 @@ def main(arguments=None):
     parser.add_argument("--old", nargs="*", default=[LAST], help=f"default: {LAST}")
     parser.add_argument("--new", default=CHECKOUT, help="default: this checkout, with its changes")
     parser.add_argument("--seeds", nargs="+", type=int, default=[1, 2, 3], help="default: 1 2 3")
+    parser.add_argument(
+        "--sweep", nargs=2, type=int, default=[0, 250], metavar=("FIRST", "END"), help="R's seeds"
+    )
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="default: one per core")
     parser.add_argument("--list", action="store_true", help="only print the names of the loads")
     options = parser.parse_args(arguments)
@@ -143,7 +181,8 @@ def main(arguments=None):
         if options.list:
             print(*names, sep="\n")
             return 0
-        return int(compare(names, options.old, options.new, options.seeds, options.jobs))
+        seeds = options.seeds, options.sweep
+        return int(compare(names, options.old, options.new, *seeds, options.jobs))
     except NotMeasured as error:
         print(error, file=sys.stderr)
         return 2

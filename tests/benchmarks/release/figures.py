@@ -6,6 +6,13 @@ from statistics import median
 TOLERANCE = 0.1
 #: For all other figures, less is better.
 MORE_IS_BETTER = {"goodput %", "calls a second"}
+#: What one seed of `recovery` adds to each total.
+SWEEP_TOTALS = {
+    "failing seeds": lambda row: bool(row["broken"]),
+    "failed commands": lambda row: row["failed"],
+    "of those, in the tail": lambda row: row["late"],
+    "handshakes": lambda row: row["opened"],
+}
 
 
 def of_calls(calls):
@@ -30,3 +37,11 @@ def is_loss(figure, old, new):
     if figure in MORE_IS_BETTER:
         return new < old * (1 - TOLERANCE)
     return new > old * (1 + TOLERANCE)
+
+
+def is_worse_seed(old, new):
+    """Compare two verdicts on one seed of `recovery`."""
+    fails_more = new["failed"] > old["failed"] + 2 and is_loss(
+        "failed", old["failed"], new["failed"]
+    )
+    return fails_more or not set(new["broken"]) <= set(old["broken"])
