@@ -1,0 +1,337 @@
+"""A crowd of clients through a fault, in virtual time: `python -m tests.benchmarks.bench_crowd`.
+
+Three `RaftDriver`s each have an event loop and a clock of their own. They take no snapshots, a sync
+takes 1 ms, and `apply` no time. As with an HTTP server, a message between them waits for the turns
+of both loops. Each `RaftClient` writes every 5 s, and at once after a failure. A call blocks its
+server's loop, even if it was cancelled. That time follows from `--load`, a share of the capacity of
+the servers that survive the fault, so few clients with slow calls can stand for many with quick
+ones. A balancer picks a running server at random, and excludes a frozen one after 3 s.
+
+Times count from the end of the fault, or from its start if it is permanent.
+
+    recovery      seconds until the writes of every second reach 90 % of the usual number, for 15 s
+    longest wait  the most seconds that a client needed for one write, including the fault
+
+With `--lone`, the servers are idle. The cells then have the mean and the maximum of the seconds to
+the first result, for a client that writes every 0.1 s, and for 20 that write every 5 s.
+"""
+
+import argparse
+import asyncio
+import gc
+import logging
+import multiprocessing
+import time
+from asyncio import get_running_loop, sleep
+from collections import Counter, deque
+from contextlib import suppress
+from functools import partial
+from math import inf
+from random import Random
+from statistics import fmean
+
+from attrs import fields_dict
+
+from raft.sessions import CommandFailed
+from raft.statemachine import MemoryStorage, Settings
+from shoal.drivers import RaftClient, RaftDriver, raft_client
+from shoal.drivers.raft_driver import driver, runner
+from tests.support.groups_model import Core, spend
+
+NAMES, DELAY, SYNC = ("a", "b", "c"), 0.0005, 0.001
+#: The turns of a loop that sending or receiving a message takes, about as on aiohttp.
+TURNS = 3
+#: Clients that are due within this time call together.
+TICK = 0.01
+#: Seconds for which the rate must hold, and after which a run counts as never recovering.
+STEADY, LIMIT = 15, 45
+
+#: By name, the description and the number of servers that survive.
+FAULTS = {
+    "crash": ("The leader crashes.", 2),
+    "freeze": ("The leader freezes.", 2),
+    "pause": ("The leader pauses for 3 s while a follower is down.", 2),
+    "busy": ("One follower is eight times slower for 4 s, and the other then crashes.", 2),
+    "isolation": ("A follower is cut off from the others.", 2),
+    "partition": ("All servers are cut off from each other for 10 s.", 3),
+    "restart": ("All servers are down for 5 s.", 3),
+    "silence": ("All calls are lost for 5 s.", 3),
+}
+
+
+def now():
+    return get_running_loop().time()
+
+
+def after_turns(count, function):
+    if count:
+        get_running_loop().call_soon(after_turns, count - 1, function)
+    else:
+        function()
+
+
+class Worker:
+    """Stands in for a thread, of which only the disk's takes time."""
+
+    def __init__(self, name, mailbox, on_error):
+        self.post, self.jobs, self.busy_since = mailbox.post, deque(), None
+        self.seconds = SYNC if name.endswith("disk") else 0
+
+    def run(self, job, then):
+        self.jobs.append((job, then))
+        if len(self.jobs) == 1:
+            get_running_loop().call_later(self.seconds, self.finish)
+
+    def finish(self):
+        job, then = self.jobs[0]
+        self.post(then, job())
+        self.jobs.popleft()
+        if self.jobs:
+            get_running_loop().call_later(self.seconds, self.finish)
+
+
+class Ledger:
+    def __init__(self):
+        self.applied = Counter()
+
+    def apply(self, index, command):
+        self.applied[command] += 1
+        return command
+
+    def snapshot(self):
+        return b"state"
+
+    def restore(self, data):
+        pass
+
+
+class Service:
+    """The servers and the network. `outside` is the loop of the clients, which take no time."""
+
+    def __init__(self, seed, clients):
+        self.rng, self.outside = Random(seed), Core(0.0)
+        self.cores, self.servers, self.ledgers, self.kept = {}, {}, {}, []
+        self.disks = {name: MemoryStorage() for name in NAMES}
+        self.cut_off, self.excluded, self.slow, self.is_silent = set(), set(), None, False
+        self.cost = 0.0  # of a call
+        limits = {"sessions_max": clients} if "sessions_max" in fields_dict(Settings) else {}
+        self.settings = Settings(snapshot_entries=1 << 30, snapshot_bytes=1 << 40, **limits)
+
+    def run(self, coroutine):
+        """Return the coroutine's result. This takes over the process's clock for good."""
+        time.monotonic, runner.Worker = now, Worker
+        driver.Random = raft_client.Random = lambda: Random(self.rng.random())
+        gc.disable()
+        logging.disable(logging.CRITICAL)
+        task = self.outside.create_task(coroutine)
+        while not task.done():
+            core = min((self.outside, *self.cores.values()), key=Core.due)
+            core.iterate()
+            if core.errors:
+                raise core.errors[0]
+        return task.result()
+
+    async def start(self):
+        """Return the leader's name, and those of the followers."""
+        for name in NAMES:
+            self.boot(name)
+        await sleep(4)
+        (leader,) = {server.leader for server in self.servers.values()}
+        return leader, *(name for name in NAMES if name != leader)
+
+    def boot(self, name):
+        async def serve():
+            send, disk = partial(self.send, name), self.disks[name]
+            server = RaftDriver(
+                ledger, name, disk, send=send, initial=NAMES, settings=self.settings
+            )
+            self.servers[name] = await server.__aenter__()
+
+        self.ledgers[name] = ledger = Ledger()
+        self.cores[name] = core = Core(now())
+        self.kept += core, core.create_task(serve())
+
+    def crash(self, name):
+        del self.cores[name]
+        self.kept.append(self.servers.pop(name))
+
+    def pause(self, name, seconds):
+        self.cores[name].now = max(self.cores[name].now, now()) + seconds
+
+    def send(self, source, to, data):
+        def transmit():
+            if to in self.servers and not self.cut_off & {source, to}:
+                receive = partial(self.servers[to].receive, data)
+                self.cores[to].call_at(now() + DELAY, after_turns, TURNS - 1, receive)
+
+        after_turns(TURNS, transmit)
+
+    async def call(self, name, data):
+        async def handle():
+            spend(self.cost * (8 if name == self.slow else 1))
+            reply = await server.execute(data)
+            self.outside.call_at(now() + DELAY, lambda: future.done() or future.set_result(reply))
+
+        if name == "balancer":
+            name = self.rng.choice(sorted(self.servers.keys() - self.excluded) or NAMES)
+        if (server := self.servers.get(name)) is None:
+            await sleep(2 * DELAY)
+            raise ConnectionRefusedError
+        core, future = self.cores[name], self.outside.create_future()
+        if not self.is_silent:
+            core.call_at(now() + DELAY, lambda: core.create_task(handle()))
+        return await future
+
+    async def strike(self, fault, leader, follower, other):
+        """Cause a fault, and return at its end."""
+        match fault:
+            case "crash":
+                self.crash(leader)
+            case "freeze":
+                self.pause(leader, 1e6)
+                self.outside.call_later(3, self.excluded.add, leader)
+            case "pause":
+                self.pause(leader, 3)
+                await sleep(3)
+            case "busy":
+                self.slow = other
+                await sleep(4)
+                self.slow = None
+                self.crash(follower)
+            case "isolation":
+                self.cut_off.add(follower)
+            case "partition":
+                self.cut_off.update(NAMES)
+                await sleep(10)
+                self.cut_off.clear()
+            case "restart":
+                for name in NAMES:
+                    self.crash(name)
+                await sleep(5)
+                for name in NAMES:
+                    self.boot(name)
+            case "silence":
+                self.is_silent = True
+                await sleep(5)
+                self.is_silent = False
+
+
+class Crowd:
+    """Clients that write periodically. `writes` has the client, start and end of each write."""
+
+    def __init__(self, service, periods, route):
+        self.service, self.writes, self.waiting, self.acknowledged = service, [], {}, []
+        self.names = NAMES if route == "listed" else [route]
+        service.kept += [
+            asyncio.create_task(self.write(number, period, period * number / len(periods)))
+            for number, period in enumerate(periods)
+        ]
+
+    async def write(self, number, period, phase):
+        client = RaftClient(self.names, self.service.call)
+        while True:
+            await sleep((phase // TICK * TICK - now()) % period)
+            self.waiting[number] = now()
+            while number in self.waiting:
+                with suppress(CommandFailed):
+                    command = b"%d %f" % (number, now())
+                    assert await client.submit(command) == command
+                    self.acknowledged.append(command)
+                    self.writes.append((number, self.waiting.pop(number), now()))
+
+    def check(self):
+        applied = max((each.applied for each in self.service.ledgers.values()), key=len)
+        assert set(applied.values()) == {1}, "a command ran twice"
+        assert all(command in applied for command in self.acknowledged), "a write was lost"
+
+
+async def crowd(service, fault, route, clients, load, period):
+    """Return the recovery and the longest wait."""
+    roles = await service.start()
+    if fault == "pause":
+        service.crash(roles[1])
+    callers = Crowd(service, [period] * clients, route)
+    await sleep(period + 0.5)  # The clients register at no cost.
+    service.cost = load * FAULTS[fault][1] * period / clients
+    await sleep(1.5)
+    assert len({number for number, _, _ in callers.writes}) == clients
+    await service.strike(fault, *roles)
+    recovery = 0
+    for second in range(1, LIMIT + STEADY + 1):
+        before = len(callers.writes)
+        await sleep(1)
+        if len(callers.writes) - before < 0.9 * clients / period:
+            recovery = second
+        if recovery > LIMIT or second - recovery >= STEADY:
+            break
+    callers.check()
+    waits = [end - start for _, start, end in callers.writes]
+    waits += [now() - start for start in callers.waiting.values()]
+    return inf if recovery > LIMIT else recovery, max(waits)
+
+
+async def lone(service, fault, route):
+    """Return each client's seconds to its first result after the fault, the busy one's first."""
+    roles = await service.start()
+    if fault == "pause":
+        service.crash(roles[1])
+    callers, service.cost = Crowd(service, [0.1] + [5] * 20, route), 0.0003
+    await sleep(10 + service.rng.random())
+    struck = now()
+    await service.strike(fault, *roles)
+    ended, first = now(), {}
+    await sleep(STEADY)
+    callers.check()
+    for number, start, end in callers.writes:
+        if end > ended + 4 * DELAY * (start < struck):  # not a reply that was on its way
+            first.setdefault(number, end - max(start, ended))
+    return [first.get(number, inf) for number in range(21)]
+
+
+def run(fault, seed, route="listed", clients=10_000, load=0.3, period=5.0):
+    service = Service(seed, clients)
+    if not load:
+        return service.run(lone(service, fault, route))
+    return service.run(crowd(service, fault, route, clients, load, period))
+
+
+def measure(*arguments, **options):
+    """Call `run` in a child process, which starts from the same state every time."""
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(run, arguments, options)
+
+
+def crowd_cells(runs):
+    recoveries, waits = zip(*runs, strict=True)
+    yield ", ".join("never" if each == inf else f"{each}" for each in recoveries)
+    yield ", ".join(f"{each:.0f}" for each in waits)
+
+
+def lone_cells(runs):
+    for times in [run[0] for run in runs], [each for run in runs for each in run[1:]]:
+        yield f"{fmean(times):.2f} ({max(times):.2f})"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("faults", nargs="*", default=list(FAULTS), help=" ".join(FAULTS))
+    parser.add_argument("--clients", type=int, default=10_000)
+    parser.add_argument("--load", type=float, default=0.3)
+    parser.add_argument("--lone", action="store_const", const=0, dest="load")
+    parser.add_argument("--period", type=float, default=5.0, help="seconds between two writes")
+    parser.add_argument("--route", choices=["listed", "balancer"], default="listed")
+    parser.add_argument("--seeds", nargs="+", type=int, default=[1])
+    options = vars(parser.parse_args())
+    faults, seeds = options.pop("faults"), options.pop("seeds")
+    if unknown := set(faults) - set(FAULTS):
+        parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
+    titles = "Recovery, s | Longest wait, s" if options["load"] else "Busy client | Quiet clients"
+    print(f"| Fault | {titles} |\n|---|--:|--:|")
+    for fault in faults:
+        runs = [measure(fault, seed, **options) for seed in seeds]
+        cells = (crowd_cells if options["load"] else lone_cells)(runs)
+        print(f"| {FAULTS[fault][0]} | {' | '.join(cells)} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
