@@ -88,7 +88,9 @@ class Member:
         match effect:
             case se.Broadcast(number, payload, _, key):
                 try:
-                    ours = self.layer.broadcast(payload, now, key=key, priority=effect.rank)
+                    ours = self.layer.broadcast(
+                        payload, now, key=key, priority=effect.rank, to_all=effect.to_all
+                    )
                     self.broadcasts[ours] = number
                 except ml.MemberlistError:  # Flow control and `leave` wait for every broadcast.
                     self.serf.broadcast_finished(number, now)

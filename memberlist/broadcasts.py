@@ -20,8 +20,8 @@ from collections.abc import Iterable
 #: `OrderedQueue.take` skips broadcasts that do not fit in the packet. After this many skips in one
 #: tier, `take` continues with the next tier.
 SKIPPED_MAX = 8
-#: A queue that has been crowded out of this many packets in a row goes first in the next.
-CROWDED_OUT_MAX = 3
+#: The share of the packets that `take_by_rank` guarantees to all queues but the first, together.
+LATER_SHARE = 0.25
 
 
 def retransmit_limit(mult: int, n: int) -> int:
@@ -102,7 +102,7 @@ class BroadcastQueue:
     ([b'news', b'b'], [])
     """
 
-    __slots__ = ("_keyed", "_stale", "_tiers", "count", "crowded_out")
+    __slots__ = ("_keyed", "_stale", "_tiers", "count", "debt")
 
     def __init__(self) -> None:
         self._tiers: list[_Tier] = [_Tier()]
@@ -110,7 +110,7 @@ class BroadcastQueue:
         # How many superseded broadcasts are still in buckets; `take` or `_compact` removes them.
         self._stale = 0
         self.count = 0
-        self.crowded_out = 0  # for `take_by_rank`
+        self.debt = 0.0  # for `take_by_rank`
 
     def __len__(self) -> int:
         return self.count
@@ -295,14 +295,14 @@ class OrderedQueue:
     ([b'a', b'bb'], [])
     """
 
-    __slots__ = ("_keyed", "_tiers", "count", "crowded_out")
+    __slots__ = ("_keyed", "_tiers", "count", "debt")
 
     def __init__(self) -> None:
         # Indexed by the number of transmissions; each tier is keyed by broadcast number.
         self._tiers: list[OrderedDict[int, Broadcast]] = [OrderedDict()]
         self._keyed: dict[str, int] = {}
         self.count = 0
-        self.crowded_out = 0  # for `take_by_rank`
+        self.debt = 0.0  # for `take_by_rank`
 
     def add(self, message: bytes, *, number: int, key: str | None = None) -> Broadcast | None:
         """Queue a message as a broadcast; `number` must be an ID that is not in use.
@@ -395,30 +395,44 @@ def take_by_rank(
 ) -> tuple[list[bytes], list[Broadcast]]:
     """Fill one packet from `queues` in their order, but let no queue starve.
 
-    A queue is crowded out of a packet if it sends nothing, or if earlier queues have used over half
-    of the room and some of its messages do not fit. After `CROWDED_OUT_MAX` such packets in a row,
-    it goes first. A few small messages therefore always precede the backlog of a later queue.
+    Each queue has an allowance in each packet, which is an equal part of `LATER_SHARE`. Its `debt`
+    is what it has recently used beyond that, in packets, and is negative after it has waited. The
+    queues without a debt go first. An occasional message therefore does not wait for any backlog,
+    and the first queue's backlog keeps three quarters of the packets.
+
+    A queue with a backlog pays for all the room that it was offered, and one that leaves no room
+    for the first queue pays for the whole packet.
 
     `is_leftover` says that `room` is only what other messages have left of the packet. Such a
     packet does not count, because going first in it may be worth nothing. The other arguments and
     the result are those of `BroadcastQueue.take`.
     """
     waiting = [queue for queue in queues if queue.count]
-    if len(waiting) == 1:
-        waiting[0].crowded_out = 0
-        return waiting[0].take(room=room, parts=parts, limit=limit, times=times)
-    if not is_leftover:
-        waiting.sort(key=lambda queue: -max(queue.crowded_out, CROWDED_OUT_MAX - 1))
+    order = waiting
+    if len(waiting) > 1 and not is_leftover:
+        order = sorted(waiting, key=lambda queue: math.inf if queue.debt > 0 else queue.debt)
     messages: list[bytes] = []
     finished: list[Broadcast] = []
-    half = room / 2
-    for queue in waiting:
+    costs: dict[BroadcastQueue | OrderedQueue, float] = {}
+    free = room
+    for queue in order:
         count = queue.count
-        taken, done = queue.take(room=room, parts=parts - len(messages), limit=limit, times=times)
-        if not is_leftover:
-            is_served = len(taken) == count or (taken and room >= half)
-            queue.crowded_out = 0 if is_served else queue.crowded_out + 1
-        room -= sum(map(len, taken)) + 2 * len(taken)
-        messages += taken
-        finished += done
+        taken, done = queue.take(room=free, parts=parts - len(messages), limit=limit, times=times)
+        if taken:
+            size = sum(map(len, taken)) + 2 * len(taken)
+            costs[queue] = (free if len(taken) < count else size) / room
+            free -= size
+            messages += taken
+            finished += done
+    if not is_leftover:
+        allowance = LATER_SHARE / max(1, len(waiting) - 1)
+        for queue in waiting:
+            if queue in costs:
+                cost = costs[queue] if waiting[0] in costs else 1.0
+                queue.debt = max(min(queue.debt + cost, 1.0) - allowance, 0.0)
+            else:
+                queue.debt = max(queue.debt - allowance, -1.0)
+    for queue in waiting:
+        if not queue.count:
+            queue.debt = 0.0
     return messages, finished

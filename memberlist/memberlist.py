@@ -679,7 +679,13 @@ class Memberlist:
         self._detector.set_payload(payload)
 
     def broadcast(
-        self, payload: bytes, now: float, *, key: str | None = None, priority: int = 0
+        self,
+        payload: bytes,
+        now: float,
+        *,
+        key: str | None = None,
+        priority: int = 0,
+        to_all: bool = False,
     ) -> int:
         """Gossip a payload to randomly chosen members, and return the broadcast's ID.
 
@@ -693,7 +699,10 @@ class Memberlist:
             now: The current time.
             key: A later broadcast with the same key and priority supersedes this one.
             priority: 0 to 9. Each priority has its own queue, and higher priorities are sent first.
-                A queue that has been crowded out of three packets in a row goes first in the next.
+                The lower ones share a quarter of the packets, so that none starves.
+            to_all: Among up to 32 live members, also send one copy to each peer that gossip has
+                not sent it to. Set it for a broadcast that this member starts.
+                The copies have a budget, and can follow `BroadcastFinished`.
 
         Raises:
             PayloadTooLarge: `payload` doesn't fit a packet.
@@ -709,7 +718,7 @@ class Memberlist:
             check_text(key, "key")
         self._news.check_broadcast(check_bytes(payload, "payload"), key, priority)
         self._advance(now)
-        return self._news.broadcast(payload, key, priority)
+        return self._news.broadcast(payload, key, priority, to_all=to_all)
 
     def cancel_broadcast(self, number: int, now: float) -> bool:
         """Stop gossiping a broadcast; return whether it was still queued.

@@ -237,10 +237,14 @@ class MemberTable:
         return candidates[:k]
 
     @property
+    def alive_count(self) -> int:
+        """The number of members that are alive, which may include this one."""
+        return self._size - len(self._since)
+
+    @property
     def has_live_peer(self) -> bool:
         """Whether another member is alive or suspect."""
-        alive = sum(count for (_, is_alive), count in self._kinds.items() if is_alive)
-        if alive > (self.own.state is ALIVE):
+        if self.alive_count > (self.own.state is ALIVE):
             return True
         return any(node.state is SUSPECT for node in self.not_alive())
 

@@ -53,11 +53,17 @@ class Broadcast:
     def rank(self) -> int:
         """The `priority` to pass to `Memberlist.broadcast`, 0 to 5; a higher one is sent first.
 
-        This member's own intents, queries and user events come first, in that order. Then come the
-        queries, user events and intents that it forwards. A rolling restart of a large cluster
-        queues minutes of forwarded intents, and state exchanges repair those that arrive late.
+        This member's own intents come first. Then come queries, which have deadlines, and then user
+        events; within each kind, its own precede those that it forwards. Forwarded intents are
+        last: a rolling restart of a large cluster queues minutes of them, and state exchanges
+        repair those that arrive late.
         """
-        return _FORWARDED_RANKS[self.kind] if self.is_forwarded else 3 + self.priority
+        return (_FORWARDED_RANKS if self.is_forwarded else _OWN_RANKS)[self.kind]
+
+    @property
+    def to_all(self) -> bool:
+        """The `to_all` to pass to `Memberlist.broadcast`: true for own user events and queries."""
+        return not self.is_forwarded and self.kind is not Kind.INTENT
 
     @property
     def priority(self) -> int:
@@ -66,7 +72,8 @@ class Broadcast:
 
 
 _PRIORITIES = {Kind.EVENT: 0, Kind.QUERY: 1, Kind.INTENT: 2}
-_FORWARDED_RANKS = {Kind.INTENT: 0, Kind.EVENT: 1, Kind.QUERY: 2}
+_FORWARDED_RANKS = {Kind.INTENT: 0, Kind.EVENT: 1, Kind.QUERY: 3}
+_OWN_RANKS = {Kind.EVENT: 2, Kind.QUERY: 4, Kind.INTENT: 5}
 
 
 @frozen
@@ -406,9 +413,16 @@ class RotationAdvanced:
 
     `rotation.stage` is the next stage, or `Stage.DONE` if the rotation has finished. During
     `Stage.REMOVE`, this event is emitted after the removal of each old key.
+
+    Attributes:
+        rotation: The new key, and the next stage.
+        departed: At `Stage.DONE`, the sorted names of the members that this member saw leave in the
+            last hour. They may have missed the rotation, and can return only with the new key as
+            their primary key.
     """
 
     rotation: Rotation
+    departed: tuple[str, ...] = ()
 
 
 @frozen

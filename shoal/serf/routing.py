@@ -276,8 +276,8 @@ class Routing:
         """
         membership, now = self.membership, self._now
         match output:
-            case Broadcast(number, payload, _, key):
-                self._broadcast(number, payload, key, output.rank)
+            case Broadcast():
+                self._broadcast(output)
             case SendReply(to, _, payload):
                 try:
                     membership.message(to, payload, now)
@@ -310,10 +310,13 @@ class Routing:
             case _:
                 self._outputs.append(output)
 
-    def _broadcast(self, number: int, payload: bytes, key: str | None, priority: int) -> None:
+    def _broadcast(self, wanted: Broadcast) -> None:
         """Gossip a payload; emit `NotSent` if `memberlist` rejects the payload."""
+        number, payload = wanted.number, wanted.payload
         try:
-            theirs = self.membership.broadcast(payload, self._now, key=key, priority=priority)
+            theirs = self.membership.broadcast(
+                payload, self._now, key=wanted.key, priority=wanted.rank, to_all=wanted.to_all
+            )
         except MemberlistError as error:
             self._outputs.append(NotSent(payload, str(error)))
             self.events.broadcast_finished(number, self._now)

@@ -1,5 +1,7 @@
 """A member sends its own news before the news that it forwards, and no queue starves."""
 
+from collections import Counter
+
 import pytest
 
 from memberlist import MemberFailed, MemberlistLeft, MemberSuspected, Node, membership
@@ -125,11 +127,11 @@ def test_constant_changes_of_metadata_do_not_starve_forwarded_refutations():
     hears(a, refutation := alive("c", 2, meta=bytes(200)), now=0.0)
 
     packets = []
-    for _ in range(8):
+    for _ in range(9):
         a.update_meta(bytes(400), 0.0)
         packets.append(news(a, 0.0))
 
-    assert [refutation in packet for packet in packets] == [False, False, False, True] * 2
+    assert [at for at, packet in enumerate(packets) if refutation in packet] == [1, 4, 8]
 
 
 # --- the application's priorities
@@ -149,32 +151,45 @@ def busy(*priorities, size=1000):
 
 
 def test_a_crowded_out_priority_goes_first_in_every_fourth_packet():
-    assert leaders(busy(1, 2), 8) == [2, 2, 2, 1] * 2
+    assert leaders(busy(1, 2), 13) == [2, 1, 2, 2, 1] + [2, 2, 2, 1] * 2
 
 
-def test_many_busy_priorities_take_turns():
-    assert leaders(busy(*range(6)), 13) == [5, 5, 5, 4, 3, 2, 1, 0, 5, 4, 3, 2, 1]
+@pytest.mark.parametrize("size", [750, 1000])
+@pytest.mark.parametrize("lower", [2, 4])
+def test_the_lower_priorities_share_a_quarter_of_the_packets(lower, size):
+    a = busy(*range(lower + 1), size=size)
+    leaders(a, 4 * lower)
+
+    counts = Counter(leaders(a, 64))
+
+    assert counts == {lower: 48} | dict.fromkeys(range(lower), 16 // lower)
 
 
-def test_only_consecutive_packets_count():
+def test_a_large_message_precedes_a_backlog_of_lower_priority():
     a = busy(1)
+    leaders(a, 1)
 
-    firsts = []
-    for _ in range(3):
-        number = a.broadcast(b"\x02" * 1000, 0.0, priority=2)
-        firsts += leaders(a, 2)
-        a.cancel_broadcast(number, 0.0)
-        firsts += leaders(a, 1)
+    a.broadcast(b"\x02" * 1000, 0.0, priority=2)
 
-    assert firsts == [2, 2, 1] * 3
+    assert leaders(a, 4) == [2, 2, 2, 1]
 
 
-def test_a_trickle_in_the_remaining_room_does_not_count_as_a_turn():
+def test_an_occasional_message_does_not_wait_for_a_backlog_of_higher_priority():
     a = busy(2)
+
+    for _ in range(3):
+        leaders(a, 1)
+        number = a.broadcast(b"\x01" * 500, 0.0, priority=1)
+        assert leaders(a, 4) == [1, 2, 2, 2]
+        a.cancel_broadcast(number, 0.0)
+
+
+def test_a_trickle_in_the_remaining_room_counts_only_by_its_size():
+    a = busy(2, size=1200)
     for _ in range(200):
         a.broadcast(b"\x01" * 100, 0.0, priority=1)
 
-    assert leaders(a, 4) == [2, 2, 2, 1]
+    assert leaders(a, 12).count(1) == 2
 
 
 def test_a_small_message_always_precedes_a_backlog_of_lower_priority():
@@ -189,19 +204,23 @@ def test_a_large_message_that_never_fits_behind_a_small_one_gets_its_turn():
     a = busy(1, size=1300)
 
     firsts = []
-    for _ in range(4):
+    for _ in range(9):
         a.broadcast(b"\x02" * 200, 0.0, key="k", priority=2)
         firsts += leaders(a, 1)
 
-    assert firsts == [2, 2, 2, 1]
+    assert firsts == [2, 1, 2, 2, 2, 1, 2, 2, 2]
 
 
-def test_a_queue_needs_no_turn_while_all_its_messages_fit():
-    a = busy(2)
+@pytest.mark.parametrize(("size", "sent"), [(1000, 17), (1300, 12)])
+def test_small_messages_displace_a_higher_priority_only_in_their_turn(size, sent):
+    a = busy(2, size=size)
 
-    for _ in range(8):
-        a.broadcast(b"\x01", 0.0, key="k", priority=1)
-        assert leaders(a, 1) == [2]
+    messages = []
+    for _ in range(17):
+        a.broadcast(b"\x01" * 200, 0.0, key="k", priority=1)
+        messages += news(a, 0.0)
+
+    assert messages.count(User(b"\x02" * size)) == sent
 
 
 def test_a_turn_is_not_spent_on_the_room_that_membership_updates_leave():
@@ -214,9 +233,10 @@ def test_a_turn_is_not_spent_on_the_room_that_membership_updates_leave():
         options = {"room": 6, "parts": 9, "limit": 1, "times": 1, "is_leftover": is_leftover}
         return take_by_rank([high, low], **options)[0][0]
 
-    firsts = [first(is_leftover) for is_leftover in [False, True] * 4]
+    firsts = [first(is_leftover) for is_leftover in [False, True] * 5]
 
-    assert firsts == [b"high"] * 6 + [b"low!", b"high"]
+    assert firsts[1::2] == [b"high"] * 5
+    assert firsts[::2] == [b"high", b"low!", b"high", b"high", b"low!"]
 
 
 def test_each_priority_gets_whole_packets_while_members_change():

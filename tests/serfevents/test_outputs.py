@@ -33,13 +33,14 @@ def test_an_output_can_not_be_changed(kind: type) -> None:
             setattr(output, name, 1)
 
 
-def test_own_broadcasts_go_first_and_forwarded_intents_last() -> None:
+def test_queries_precede_events_and_forwarded_intents_go_last() -> None:
     own = [Broadcast(1, b"", kind) for kind in (Kind.INTENT, Kind.QUERY, Kind.EVENT)]
     forwarded = [
         Broadcast(1, b"", kind, is_forwarded=True) for kind in (Kind.QUERY, Kind.EVENT, Kind.INTENT)
     ]
 
-    assert [each.rank for each in own + forwarded] == [5, 4, 3, 2, 1, 0]
+    assert [each.rank for each in own + forwarded] == [5, 4, 2, 3, 1, 0]
+    assert [each for each in own + forwarded if each.to_all] == own[1:]
     assert [each.priority for each in own + forwarded] == [2, 1, 0, 1, 0, 2]
 
 
