@@ -76,6 +76,7 @@ class History:
         # The known members as of the last join or exchange. The member table cannot serve, because
         # memberlist reports a state's members before the state itself.
         self._known = self._recovered
+        self._misses_recovered = len(self._recovered) > 1
         self.restart()
         if len(self._recovered) > 1 or recovered.clock:  # The snapshot's event clock decides.
             self._phase, self._since = _Phase.ESTABLISHED, ANY_AGE
@@ -87,6 +88,16 @@ class History:
         self._since = self._core.now
         # The first attempt of the latest join. Earlier events of another cluster are history.
         self._joined_at: float | None = None
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether this member's first join is in progress."""
+        return self._phase in (_Phase.JOINING, _Phase.FINISHING_JOIN)
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether this member is alone, although its seeds or its snapshot name a cluster."""
+        return len(self._table) <= 1 and (self._phase is _Phase.RETRYING or self._misses_recovered)
 
     def join_begun(self, *, retry: bool) -> None:
         now, is_first = self._core.now, self._joined_at is None
@@ -110,6 +121,7 @@ class History:
         """Return the time before which events are history, and the rule for unknown ages."""
         phase = self._phase
         is_foreign = self._known.isdisjoint(state.status_ltimes)
+        self._misses_recovered = False
         self._record_members()
         if len(state.status_ltimes) <= 1 and not (is_own_join or phase is _Phase.RETRYING):
             return self._since, Skip.NO  # The peer is joining this member's cluster.

@@ -7,6 +7,9 @@ encrypts with it. A failed member that recovers later would lack the new key. Th
 verification stages therefore stop the rotation if any member is listed as failed. A stopped
 rotation reports its progress, and any member can run the rotation again.
 
+A member that has not reached its cluster would complete every stage alone. A rotation therefore
+waits for the member's first join, and stops if that join has failed.
+
 Each stage needs a response from every member, so `KeyManager.ask_all` retries with the silent ones.
 
 Source: the procedure of Serf's and Consul's manuals (install, use, remove), plus the verification
@@ -22,6 +25,7 @@ from attrs import evolve
 
 from serfevents.core import Core
 from serfevents.errors import PayloadTooLarge, QueueFull, RotationRunning
+from serfevents.history import History
 from serfevents.keys import LIST_KEYS, KeyManager
 from serfevents.keytext import decode_key, encode_key
 from serfevents.member_table import MemberTable
@@ -40,6 +44,9 @@ KEY_SIZES: Final = (16, 24, 32)
 #: Maximum number of failed members that are named in `RotationStopped.reason`.
 NAMES_SHOWN: Final = 5
 
+#: A completed rotation names the members that have left within this many seconds.
+RECENTLY: Final = 3600.0
+
 #: The stages on which the use of the new key and the removal of the old ones rely.
 _VERIFICATIONS: Final = (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED)
 
@@ -47,10 +54,14 @@ _VERIFICATIONS: Final = (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED)
 class KeyRotation:
     """Runs rotations of the gossip encryption key, at most one at a time."""
 
-    __slots__ = ("_core", "_manager", "_rotation", "_table", "_verified")
+    __slots__ = ("_core", "_history", "_is_waiting", "_manager", "_rotation", "_table", "_verified")
 
-    def __init__(self, core: Core, table: MemberTable, manager: KeyManager) -> None:
+    def __init__(
+        self, core: Core, table: MemberTable, manager: KeyManager, history: History
+    ) -> None:
         self._core = core
+        self._history = history
+        self._is_waiting = False  # for the end of the first join
         self._table = table
         self._manager = manager
         self._rotation: Rotation | None = None
@@ -77,10 +88,28 @@ class KeyRotation:
             raise RotationRunning("a key rotation is already in progress")
         self._rotation = rotation = Rotation(rotation.key)
         try:
-            self._ask(rotation)
+            self._start(rotation)
         except (QueueFull, PayloadTooLarge):
             self._rotation = None
             raise
+
+    def join_ended(self) -> None:
+        """Start or stop a rotation that waits for the first join."""
+        if self._is_waiting and (rotation := self._rotation) is not None:
+            try:
+                self._start(rotation)
+            except (QueueFull, PayloadTooLarge) as error:
+                self._stop(rotation, str(error), None)
+
+    def _start(self, rotation: Rotation) -> None:
+        self._is_waiting = self._history.is_joining
+        if self._is_waiting:
+            return
+        if self._history.is_stranded:
+            reason = "this member has not reached its cluster; run the rotation after a join"
+            self._stop(rotation, reason, None)
+        else:
+            self._ask(rotation)
 
     def _ask(self, rotation: Rotation) -> None:
         """Send the keyring query for the current stage of a key rotation, such as "install".
@@ -96,11 +125,17 @@ class KeyRotation:
                 name, key = KeyChange.REMOVE.value, rotation.old_keys[0]
             case Stage.DONE:
                 self._rotation = None
-                self._core.emit(RotationAdvanced(rotation))
+                self._core.emit(RotationAdvanced(rotation, self._departed()))
                 return
             case _:
                 name, key = LIST_KEYS, b""
         self._manager.ask_all(name, key, self._answered)
+
+    def _departed(self) -> tuple[str, ...]:
+        """Return the recent leavers. To wait for them would block a cluster with constant churn."""
+        since = self._core.now - RECENTLY
+        entries = filter(None, map(self._table.get, self._table.left))
+        return tuple(sorted(entry.member.name for entry in entries if entry.gone_at >= since))
 
     def _answered(self, result: KeysAnswered, responders: Container[str]) -> None:
         """Start the next stage if `result` shows that all members completed the current stage.

@@ -174,7 +174,6 @@ class SerfEvents:
         self._wire(keys, forget_after, recovered)
         self._recent = RecentPayloads(config.recent_payloads_max)
         self._stopped = self._shut_down = False
-        self._history = History(self._core, self._table, recovered)
         self._joins = 0
         self._alone_until = now  # when this member last gained a first peer
         self._membership.joined(name, self._address, self._meta, versions)
@@ -201,6 +200,7 @@ class SerfEvents:
         """Create the objects that implement the protocol, and register the message handlers."""
         core, table = self._core, MemberTable()
         self._table = table
+        self._history = History(core, table, recovered)
         self._incoming = IncomingQueries(core, table, _after(recovered.query_clock))
         self._queries = Queries(
             core, table, self._address, self._incoming.take_own, self._incoming.announce
@@ -213,7 +213,7 @@ class SerfEvents:
         self._events = UserEvents(core, _after(recovered.event_clock))
         self._keys = Keys(core, self._incoming, keys)
         self._manager = KeyManager(core, table, self._queries)
-        self._rotation = KeyRotation(core, table, self._manager)
+        self._rotation = KeyRotation(core, table, self._manager, self._history)
         self._conflicts = NameConflicts(core, table, self._queries, self._incoming, self._stop)
         self._incoming.internal[PING.removeprefix(INTERNAL_PREFIX)] = _answer_nothing
         self._handlers: dict[int, Callable[[bytes, str | Address | None], bool]] = {
@@ -609,6 +609,7 @@ class SerfEvents:
             self._history.join_ended()
         if contacted > 0 and not self._core.leaving:
             self._membership.announce()
+        self._rotation.join_ended()
 
     def membership_left(self, now: float) -> None:
         """Report that memberlist's `leave` has completed.
@@ -851,6 +852,9 @@ class SerfEvents:
         ended early. That happens, for example, if a stage fails, or if a member is listed as failed
         when the installation or use of the new key is verified. A member that does not respond to a
         stage's query is asked directly, up to 16 times, before the stage fails.
+
+        During this member's first join, the rotation waits. It stops if the member has not reached
+        the cluster that its seeds or its snapshot name.
 
         Args:
             rotation: The new key. To retry a rotation that ended early, pass its `Rotation`

@@ -22,6 +22,7 @@ from serfevents import (
     NameConflictDecided,
     PayloadRejected,
     PayloadTooLarge,
+    RotationAdvanced,
     RotationStopped,
     Status,
     encode_tags,
@@ -327,6 +328,10 @@ class GossipDiscovery:
                 warning = f"could not write the gossip snapshot: {reason}"
             case RotationStopped():
                 self._log.write(WARNING, f"the key rotation has stopped: {event.reason}")
+            case RotationAdvanced(departed=names) if names:
+                shown = ", ".join(map(repr, names[:20])) + ", ..." * (len(names) > 20)
+                text = "the key rotation is done, but members that left need the new key to return"
+                self._log.write(WARNING, f"{text}: {shown}")
             case NameConflictDecided(kept=False):
                 self._log.write(ERROR, f"stopping, because {_NAME_TAKEN}")
                 assert self._block is not None

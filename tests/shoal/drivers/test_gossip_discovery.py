@@ -281,6 +281,13 @@ async def test_a_running_pool_rotates_its_key_and_logs_an_interruption(pool):
     await pool.stop("b")
     await start("b")
     await pool.has_voters("abc")
+    assert "need the new key" not in pool.log()
+
+    pool.gossips["c"].call(pool.gossips["c"].agent.leave)
+    await asyncio.sleep(10)
+    gossip.call(gossip.agent.rotate_keys, OLD)
+    await asyncio.sleep(10)
+    assert "members that left need the new key to return: 'c'" in pool.log()
 
 
 @pytest.mark.slow

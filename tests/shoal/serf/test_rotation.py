@@ -7,7 +7,8 @@ import pytest
 from memberlist import Keyring, MemberFailed, Node, PacketRejected
 from memberlist.rosters import Roster
 from memberlist.testing import Cluster
-from serfevents import RotationAdvanced, RotationStopped, Stage, encode_tags
+from serfevents import Config, Recovered, RotationAdvanced, RotationStopped, Stage, encode_tags
+from serfevents.records import Alive
 from serfevents.wire.messages import MessageType
 from shoal import SerfAgent
 
@@ -74,3 +75,117 @@ def test_a_rotation_finishes_at_the_first_attempt_despite_loss_and_overflow(coun
         )
         assert {cluster.machine(name).keys for name in names} == {(key,)}
         overflow(cluster.machine("n1"), 1 / 3)
+
+
+class Pool(Cluster):
+    """Three members with the first key, and the outputs that end their rotations."""
+
+    def __init__(self):
+        super().__init__(
+            self.make_agent, seed=1, view=lambda agent: agent.membership, on_event=self.note
+        )
+        self.first_keys, self.options, self.ends = KEYS[:1], {}, []
+        self.start(3, warm=False)
+        self.run(2)
+
+    def make_agent(self, it):
+        options = {"rng": it.rng, "now": it.now, "keyring": Keyring(self.first_keys)} | self.options
+        return SerfAgent(it.name, it.address, it.config, **options)
+
+    def note(self, _, event):
+        if isinstance(event, RotationStopped) or (
+            isinstance(event, RotationAdvanced) and event.rotation.stage is Stage.DONE
+        ):
+            self.ends.append(event)
+
+    def rotate(self, name):
+        self.call(name, "rotate_keys", KEYS[1])
+        assert self.run_until(lambda: bool(self.ends), 60)
+        return self.ends.pop()
+
+    def depart(self, name):
+        self.call(name, "leave")
+        assert self.run_until(lambda: self.machine(name).is_over, 30)
+        self.crash(name)
+
+    @property
+    def keyrings(self):
+        return {agent.keys for agent in self.machines.values()}
+
+
+@pytest.mark.parametrize("joins", [1, 2])
+def test_a_rotation_waits_for_the_first_join(joins):
+    pool = Pool()
+    pool.add("tool")
+    for seed in pool.names[:joins]:
+        pool.join("tool", seed)
+
+    assert isinstance(pool.rotate("tool"), RotationAdvanced)
+    assert pool.keyrings == {(KEYS[1],)}
+
+
+@pytest.mark.parametrize("delay", [0, 15])
+def test_a_rotation_stops_if_the_first_join_fails(delay):
+    pool = Pool()
+    pool.add("tool")
+    pool.partition(["tool"])
+    pool.join("tool", "n1")
+    pool.run(delay)
+
+    assert "has not reached its cluster" in pool.rotate("tool").reason
+    assert pool.keyrings == {(KEYS[0],)}
+
+    pool.heal()
+    pool.join("tool", "n1")
+    assert isinstance(pool.rotate("tool"), RotationAdvanced)
+    assert pool.keyrings == {(KEYS[1],)}
+
+
+def test_a_rotation_stops_until_a_restarted_member_has_rejoined():
+    pool = Pool()
+    pool.options = {"recovered": Recovered(alive=(Alive("n1", pool.address("n1")),))}
+    pool.add("back")
+
+    assert "has not reached its cluster" in pool.rotate("back").reason
+
+    pool.run(2)
+    assert isinstance(pool.rotate("back"), RotationAdvanced)
+    assert pool.keyrings == {(KEYS[1],)}
+
+
+def test_a_waiting_rotation_stops_if_its_first_query_is_too_large():
+    pool = Pool()
+    pool.options = {"events": Config(query_size_limit=128)}
+    pool.add("tool")
+    pool.join("tool", "n1")
+
+    assert "exceeds the limit of 128" in pool.rotate("tool").reason
+
+
+def test_a_member_that_never_had_a_cluster_rotates_its_own_key():
+    pool = Pool()
+    pool.add("alone")
+
+    assert isinstance(pool.rotate("alone"), RotationAdvanced)
+    assert pool.machine("alone").keys == (KEYS[1],)
+
+
+def test_a_rotation_names_a_recent_leaver_which_returns_with_the_new_key_first():
+    pool = Pool()
+    pool.depart("n3")
+
+    assert pool.rotate("n1").departed == ("n3",)
+
+    pool.first_keys = [KEYS[1], KEYS[0]]
+    pool.restart("n3")
+    pool.join("n3", "n1")
+    assert pool.run_until(lambda: len(pool.machine("n1").members) == 3, 10)
+
+
+@pytest.mark.slow
+def test_a_rotation_does_not_name_a_member_that_left_long_ago():
+    pool = Pool()
+    pool.depart("n3")
+    pool.fast_forward(3600)
+
+    assert pool.rotate("n1").departed == ()
