@@ -52,7 +52,7 @@ class Coordinates:
         if self._client is None or not payload:
             return False
         try:
-            theirs = Coordinate.decode(payload)
+            theirs = Coordinate.decode(payload, space=self._client.config.space)
             self._client.update(name, theirs, rtt)
         except VivaldiError:  # wrong version or out of range; the Vivaldi client counts these
             return False

@@ -149,3 +149,11 @@ def test_only_valid_coordinates_are_kept_until_their_member_is_reaped(config):
     assert coordinates.of("b") == (config and peer.own)
     coordinates.forget("b")
     assert coordinates.of("b") is None
+
+
+def test_coordinates_in_a_named_space_are_accepted():
+    config = vivaldi.Config(space="lan")
+    coordinates, peer = Coordinates(config, Random(1)), Coordinates(config, Random(2))
+
+    assert coordinates.learn("b", 0.01, peer.payload)
+    assert coordinates.own.distance_to(coordinates.of("b")) > 0
