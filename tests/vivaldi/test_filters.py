@@ -90,3 +90,14 @@ def test_a_known_peer_stays_within_the_documented_memory_size() -> None:
     tracemalloc.stop()
 
     assert (after - before) / 10_000 <= 250 + 8 * 32
+
+
+@pytest.mark.parametrize(
+    ("config", "samples"), [(Config(), 6), (Config(filter_window=2), 2), (Config.serf(), 2)]
+)
+def test_a_slower_route_shows_at_the_sample_that_the_guide_states(config, samples) -> None:
+    filters = LatencyFilters(config.filter_window, config.filter_percentile, 10)
+    for _ in range(8):
+        filters.push("alice", 0.001)
+
+    assert [filters.push("alice", 0.021) for _ in range(8)].index(0.021) + 1 == samples
