@@ -559,7 +559,7 @@ class MemberCore(Running):
             case MembersChanged() | UserEventReceived() | QueryReceived():
                 self._notify_readers(output)
             case KeyChanged() | MemberRestarted():
-                self.state_feed.advance()
+                self.state_feed.advance(output.member)
                 for reader in tuple(self._state_readers):
                     reader.put(output)
             case QueryAnswered(query) if query in self._answers:

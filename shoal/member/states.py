@@ -28,20 +28,29 @@ class StateFeed:
         self.ended: NotRunning | None = NotRunning("the member was not started: use `async with`")
         self._state: MemberState | None = None
         self._changed: Latch | None = None
-        self._snapshot: Snapshot | None = None
+        self._snapshot: MappingProxyType[str, Mapping[str, bytes]] | None = None
+        self._stale: set[str] = set()  # the members that have changed since the snapshot
 
     def begin(self, state: MemberState) -> None:
         self._state, self.ended = state, None
-        self.advance()
+        self._discard_snapshot()
+        self.revision += 1
+        self._wake()
 
     def end(self, reason: NotRunning) -> None:
         self.ended = reason
         self._wake()
 
-    def advance(self) -> None:
+    def advance(self, member: str) -> None:
         self.revision += 1
-        self._snapshot = None
+        self._stale.add(member)
+        if len(self._stale) > len(self._snapshot or ()):  # bounds `_stale` while nobody reads
+            self._discard_snapshot()
         self._wake()
+
+    def _discard_snapshot(self) -> None:
+        self._snapshot = None
+        self._stale.clear()
 
     def _wake(self) -> None:
         changed, self._changed = self._changed, None
@@ -55,7 +64,20 @@ class StateFeed:
         if self._snapshot is None:
             owners = () if self._state is None else self._state.owners
             self._snapshot = MappingProxyType({name: self.of(name) for name in owners})
+        elif self._stale:
+            self._snapshot = MappingProxyType(self._updated(self._snapshot.copy()))
+            self._stale.clear()
         return self._snapshot, self.revision
+
+    def _updated(self, states: dict[str, Mapping[str, bytes]]) -> dict[str, Mapping[str, bytes]]:
+        has_new_name = False
+        for name in self._stale:
+            if state := self.of(name):
+                has_new_name |= name not in states
+                states[name] = state
+            else:
+                states.pop(name, None)
+        return {name: states[name] for name in sorted(states)} if has_new_name else states
 
     def next_change(self, after: int) -> Latch | None:
         """Return a latch that the next change sets, or None if `revision` exceeds `after`."""
