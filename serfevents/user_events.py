@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from serfevents.coalesce import NewestEvents, Window
-from serfevents.config import STATE_SIZE_MAX, USER_EVENT_SIZE_MAX
+from serfevents.config import USER_EVENT_SIZE_MAX
 from serfevents.core import Core, Source
 from serfevents.errors import PayloadTooLarge
 from serfevents.history import ANY_AGE, Skip
@@ -38,9 +38,6 @@ _EVENT: Final = Kind.EVENT
 
 #: Estimated bytes that an event costs in the buffer in addition to its name and payload.
 _OVERHEAD: Final = 64
-
-#: The default `state_size_max` of a peer that runs Shoal 1.4.
-_STATE_SIZE_MAX_1_4: Final = 4 << 20
 
 #: The largest age in a state, in milliseconds.
 _AGE_MAX: Final = 2**53
@@ -331,10 +328,7 @@ class UserEvents:
         """
         config = self._core.config
         size = config.event_buffer * (config.user_event_size_limit + _OVERHEAD)
-        accepted = config.state_size_max
-        if accepted == STATE_SIZE_MAX:
-            accepted = _STATE_SIZE_MAX_1_4
-        events = self.buffer.newest(min(size, accepted // 2), self._history_before)
+        events = self.buffer.newest(min(size, config.state_size_max // 2), self._history_before)
         return tuple(self.buffer.with_age(event, now) for event in events)
 
     def set_replay(self, *, replay: bool) -> None:

@@ -119,13 +119,13 @@ def test_the_limit_of_an_own_state_is_checked():
         machine().state(size_max="1")
 
 
-@pytest.mark.parametrize(("changes", "mib"), [({}, 2), ({"state_size_max": 6 << 20}, 3)])
-def test_by_default_events_take_half_of_what_a_peer_of_1_4_accepts(changes, mib):
+@pytest.mark.parametrize(("changes", "mib"), [({}, 3.44), ({"state_size_max": 6 << 20}, 3)])
+def test_events_take_at_most_half_of_what_a_peer_accepts(changes, mib):
     a = machine(user_event_size_limit=9216, **changes)
 
     hears(a, *(event("x", ltime, bytes(9000)) for ltime in range(1, 400)))
 
-    assert len(a.state()) == pytest.approx(mib << 20, rel=0.01)
+    assert len(a.state()) == pytest.approx(mib * 2**20, rel=0.01)
 
 
 def test_a_full_buffer_is_not_sorted_for_each_event_that_it_rejects(monkeypatch):
