@@ -30,9 +30,7 @@ from math import inf
 from random import Random
 from statistics import fmean
 
-from attrs import fields_dict
-
-from raft.sessions import CommandFailed
+from raft.sessions import SESSIONS_MAX, CommandFailed
 from raft.statemachine import MemoryStorage, Settings
 from shoal.drivers import RaftClient, RaftDriver, raft_client
 from shoal.drivers.raft_driver import driver, runner
@@ -73,7 +71,7 @@ def after_turns(count, function):
 class Worker:
     """Stands in for a thread, of which only the disk's takes time."""
 
-    def __init__(self, name, mailbox, on_error):
+    def __init__(self, name, mailbox, *_):
         self.post, self.jobs, self.busy_since = mailbox.post, deque(), None
         self.seconds = SYNC if name.endswith("disk") else 0
 
@@ -114,7 +112,7 @@ class Service:
         self.disks = {name: MemoryStorage() for name in NAMES}
         self.cut_off, self.excluded, self.slow, self.is_silent = set(), set(), None, False
         self.cost = 0.0  # of a call
-        limits = {"sessions_max": clients} if "sessions_max" in fields_dict(Settings) else {}
+        limits = {"sessions_max": clients} if clients > SESSIONS_MAX else {}
         self.settings = Settings(snapshot_entries=1 << 30, snapshot_bytes=1 << 40, **limits)
 
     def run(self, coroutine):
@@ -149,7 +147,8 @@ class Service:
 
         self.ledgers[name] = ledger = Ledger()
         self.cores[name] = core = Core(now())
-        self.kept += core, core.create_task(serve())
+        self.kept += core, (task := core.create_task(serve()))
+        task.add_done_callback(asyncio.Task.result)
 
     def crash(self, name):
         del self.cores[name]
@@ -289,7 +288,7 @@ async def lone(service, fault, route):
 
 
 def run(fault, seed, route="listed", clients=10_000, load=0.3, period=5.0):
-    service = Service(seed, clients)
+    service = Service(seed, clients if load else 0)
     if not load:
         return service.run(lone(service, fault, route))
     return service.run(crowd(service, fault, route, clients, load, period))

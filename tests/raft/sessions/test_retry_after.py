@@ -11,6 +11,7 @@ from raft import Drop, NotLeader, ProposalDropped
 from raft.sessions import RemoteClient, encode_reply
 from raft.sessions.replies import Status, decode_reply
 from raft.statemachine import RequestCompleted
+from tests.manual import blocks
 from tests.raft.sessions.support import SERVERS, answer, drain, failure, started, wait
 from tests.support.released_packages import released
 
@@ -49,6 +50,17 @@ def test_an_invalid_retry_after_is_ignored(status, value):
     reply = decode_reply(b"", msgpack.packb([1, 0, status, "no", None, [], value]))
 
     assert (reply.status, reply.retry_after) == (Status(status), 0)
+
+
+def test_the_guides_driver_sends_one_only_while_it_is_overloaded_and_has_no_leader():
+    def delay(leader, now):
+        return decode_reply(b"", code["refusal"](b"", NotLeader(), leader, now)).retry_after
+
+    (block,) = [each for each in blocks("how-to/driver.md", "python") if "retry_after" in each]
+    exec(block, code := {})
+
+    assert [delay(None, call / 3000) for call in range(2001)] == [0] * 1999 + [13] * 2
+    assert (delay("a", 0.7), delay(None, 2)) == (0, 0)
 
 
 # --- the client
