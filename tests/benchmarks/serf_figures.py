@@ -30,6 +30,12 @@ Small clusters (`--small` prints only these): 1,000 events, two seconds apart, a
 members without periodic state exchanges; the table counts those that missed some member. Then one
 of ten members fires as fast as `fire` accepts events. The rate is that of the 100 seconds that
 follow the first 100, in which the queues fill.
+
+Pools (only with `--pools`): random members send two events of 100 bytes and two queries a
+second, with and without 2 % packet loss. The table has a cell for each of three seeds. An event's
+time ends when all members have it, and is infinite if one still lacks it 90 seconds after the last
+event. A query is incomplete if a response is missing at its timeout. Responses are not repeated, so
+with loss the formula is 1 - 0.98^(n - 1).
 """
 
 from __future__ import annotations
@@ -52,6 +58,7 @@ SIZES = (10, 30, 100, 300, 1000)
 FAN_OUT = 3
 EVENTS = 10
 QUERIES = 3
+POOL_SIZES = (5, 9, 30, 40)
 LOSS = 0.02
 
 
@@ -98,6 +105,7 @@ class Crowd(Cluster):
 
         told: Event name -> the times at which members received the event.
         finished: Query number -> the query's `QueryFinished` output.
+        complete: Whether each finished query of any member was complete.
     """
 
     def __init__(self, members: int, seed: int, **changes: Any) -> None:
@@ -112,6 +120,7 @@ class Crowd(Cluster):
         )
         self.told: dict[str, list[float]] = {}
         self.finished: dict[int, QueryFinished] = {}
+        self.complete: list[bool] = []
         self.start(members)
         self.run(2.0)
 
@@ -122,6 +131,7 @@ class Crowd(Cluster):
             self.call(name, "respond", event.query, b"ok")
         elif type(event) is QueryFinished:
             self.finished[event.query] = event
+            self.complete.append(event.complete)
 
 
 def spread(crowd: Crowd, events: int = EVENTS) -> list[list[float]]:
@@ -169,6 +179,40 @@ def sustained_rate(crowd: Crowd, size: int, seconds: int = 100) -> float:
                     fired[-1] += 1
             crowd.run(interval)
     return (fired[2] - fired[1]) / seconds
+
+
+def mixed_load(crowd: Crowd, count: int) -> tuple[list[float], int]:
+    """Return the sorted seconds until all members had each event, and the incomplete queries."""
+    names, fired_at = list(crowd.machines), {}
+    for number in range(count):
+        fired_at[f"e{number}"] = crowd.now
+        crowd.call(crowd.rng.choice(names), "fire", f"e{number}", bytes(100))
+        crowd.run(crowd.rng.expovariate(4))
+        crowd.call(crowd.rng.choice(names), "query", "load", b"?")
+        crowd.run(crowd.rng.expovariate(4))
+    crowd.run_until(lambda: all(len(it) == len(names) for it in crowd.told.values()), 90.0)
+    assert crowd.run_until(lambda: len(crowd.complete) == count, 60.0)
+    times = [
+        told[-1] - fired_at[name] if len(told) == len(names) else math.inf
+        for name, told in crowd.told.items()
+    ]
+    return sorted(times), crowd.complete.count(False)
+
+
+def print_pools(sizes: Sequence[int], count: int, seed: int) -> None:
+    print(f"\n{count} events and queries, with seeds {seed} to {seed + 2}")
+    titles = "p99 seconds", "slowest", "incomplete %"
+    print(f"{'members':>8} {'loss':>5}", *(f"{title:>20}" for title in titles))
+    for loss in (0.0, LOSS):
+        for members in sizes:
+            rows = []
+            for each in range(seed, seed + 3):
+                crowd = Crowd(members, each)
+                crowd.conditions(loss=loss)
+                times, incomplete = mixed_load(crowd, count)
+                rows.append((times[count * 99 // 100], times[-1], 100 * incomplete / count))
+            cells = (" ".join(f"{it:6.3g}" for it in cell) for cell in zip(*rows, strict=True))
+            print(f"{members:8} {loss:5.0%}", *cells, flush=True)
 
 
 def print_small(seed: int) -> None:
@@ -231,14 +275,19 @@ def main(arguments: Sequence[str] | None = None) -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.serf_figures")
     parser.add_argument("--seed", type=int, default=1, help="(default: %(default)s)")
-    parser.add_argument("--sizes", type=int, nargs="*", default=SIZES, help="sizes for table 1")
+    parser.add_argument("--sizes", type=int, nargs="*", help="sizes for table 1 or 4")
     parser.add_argument("--members", type=int, default=1000, help="size for table 2; 0 skips it")
     parser.add_argument("--small", action="store_true", help="print only table 3")
+    parser.add_argument("--pools", action="store_true", help="print only table 4")
+    parser.add_argument("--count", type=int, default=300, help="events for each cell of table 4")
     options = parser.parse_args(arguments)
+    if options.pools:
+        print_pools(options.sizes or POOL_SIZES, options.count, options.seed)
+        return
     if options.small:
         print_small(options.seed)
         return
-    print_events(options.sizes, options.seed)
+    print_events(SIZES if options.sizes is None else options.sizes, options.seed)
     if options.members:
         print_queries(options.members, (0, 1, 2, 3), options.seed)
     print_small(options.seed)

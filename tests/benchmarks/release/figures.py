@@ -5,7 +5,7 @@ from statistics import median
 
 TOLERANCE = 0.1
 #: For all other figures, less is better.
-MORE_IS_BETTER = {"goodput %", "calls a second"}
+MORE_IS_BETTER = {"goodput %", "calls a second", "events a second, each"}
 #: What one seed of `recovery` adds to each total.
 SWEEP_TOTALS = {
     "failing seeds": lambda row: bool(row["broken"]),

@@ -11,7 +11,14 @@ from statistics import mean
 
 from memberlist import Config, Node
 from memberlist.testing import Cluster
-from serfevents import Change, MembersChanged, UserEventReceived, encode_tags
+from serfevents import (
+    Change,
+    MembersChanged,
+    QueryFinished,
+    QueryReceived,
+    UserEventReceived,
+    encode_tags,
+)
 from shoal import SerfAgent
 
 CONFIG = Config.lan(app_versions=(2, 5, 5))
@@ -22,14 +29,16 @@ LOADS = {}
 class Pool(Cluster):
     """Members that have started in `groups` of the given sizes, and know only their own group."""
 
-    def __init__(self, seed, *groups):
+    def __init__(self, seed, *groups, config=CONFIG):
         super().__init__(
-            self._agent, seed=seed, config=CONFIG, trace=False, check=False, on_event=self._note
+            self._agent, seed=seed, config=config, trace=False, check=False, on_event=self._note
         )
         self.view = lambda agent: agent.membership
         self.conditions(loss=0.01)
         #: The pairs of a member and what it knows: the name of a live member, or of an event.
         self.known = set()
+        #: Whether each finished query was complete.
+        self.queries = []
         self.groups = [self._start_group(size) for size in groups]
 
     def _start_group(self, size):
@@ -55,6 +64,10 @@ class Pool(Cluster):
                 self.known.difference_update((name, member.name) for member in members)
             case UserEventReceived():
                 self.known.add((name, event.name))
+            case QueryReceived():
+                self.call(name, "respond", event, b"ok")
+            case QueryFinished():
+                self.queries.append(event.complete)
 
     @property
     def sent(self):
@@ -155,3 +168,51 @@ def _(seed):
     before = pool.sent
     pool.run(90)  # Each member starts one state exchange in this time.
     return {"bytes a second, each": (pool.sent - before) / 90 / 100}
+
+
+def lossless(seed, size):
+    """Return a pool in which only the order of gossip can make a query time out."""
+    pool = Pool(seed, size, config=CONFIG.changed(compression=False))
+    pool.conditions(loss=0.0)
+    return pool
+
+
+def timed_out(pool, count):
+    assert pool.run_until(lambda: len(pool.queries) == count, 60)
+    return 100 * pool.queries.count(False) / count
+
+
+@load("G9 queries among 100 busy members")
+def _(seed):
+    """Each member fires 50 events of 400 bytes, and then five queries a second follow for 12 s."""
+    pool = lossless(seed, 100)
+    for name in pool.names:
+        for number in range(50):
+            pool.call(name, "fire", f"{name}/{number}", bytes(400))
+    before = len(pool.known)
+    for name in pool.names[:60]:
+        pool.call(name, "query", "who-has", bytes(200))
+        pool.run(0.2)
+    pool.run(18)
+    rate = (len(pool.known) - before) / 100 / 30
+    return {"timed out %": timed_out(pool, 60), "events a second, each": rate}
+
+
+@load("G10 events beside 15 queries a second")
+def _(seed):
+    pool, times = lossless(seed, 12), []
+    everything, fired_at = len(pool.known), None
+    for tick in range(1500):  # 20 s
+        if tick % 5 == 0:
+            pool.call(pool.rng.choice(pool.names), "query", "who-has", bytes(200))
+        if fired_at is None and tick % 75 == 37:
+            pool.call(pool.rng.choice(pool.names), "fire", f"deploy {tick}", bytes(100))
+            everything, fired_at = everything + 12, pool.now
+        pool.run(1 / 75)
+        if fired_at is not None and len(pool.known) == everything:
+            times.append(pool.now - fired_at)
+            fired_at = None
+    if fired_at is not None:
+        pool.time_until(lambda: len(pool.known) == everything)
+        times.append(pool.now - fired_at)
+    return {"timed out %": timed_out(pool, 300), "s to all": mean(times)}
