@@ -71,7 +71,7 @@ def after_turns(count, function):
 class Worker:
     """Stands in for a thread, of which only the disk's takes time."""
 
-    def __init__(self, name, mailbox, *_):
+    def __init__(self, name, mailbox, on_error):
         self.post, self.jobs, self.busy_since = mailbox.post, deque(), None
         self.seconds = SYNC if name.endswith("disk") else 0
 

@@ -36,9 +36,9 @@ class BaseRunner(ABC):
     ) -> None:
         self._loop = loop = asyncio.get_running_loop()
         self._storage, self._on_failure = storage, on_failure
-        self.mailbox = Mailbox(loop, self.flush)
         self.is_running = self.is_stopped = False
         self.descriptors = DescriptorWait(name, lambda: self.is_stopped)
+        self.mailbox = Mailbox(loop, self.flush, self.descriptors)
         self.failure: BaseException | None = None
         self._is_woken = False  # whether `_on_wake` is scheduled
         self._timer: asyncio.Handle | None = None

@@ -33,6 +33,7 @@ class Mailbox:
     Args:
         loop: The event loop.
         collect: Called on the loop after a wake-up. It must remove and run the letters.
+        descriptors: How the workers that post here wait for a free file descriptor.
 
     Attributes:
         letters: The callbacks with their arguments. Any thread appends, and the loop removes.
@@ -41,7 +42,10 @@ class Mailbox:
         gil: Keeps the loop from starving the workers that post here.
     """
 
-    def __init__(self, loop: AbstractEventLoop, collect: Callable[[], None]) -> None:
+    def __init__(
+        self, loop: AbstractEventLoop, collect: Callable[[], None], descriptors: DescriptorWait
+    ) -> None:
+        self.descriptors = descriptors
         self._loop = loop
         self._collect = collect
         self._is_signalled = False  # Any thread sets it, and the loop clears it.
@@ -71,10 +75,8 @@ class Worker:
         busy_since: When the running job began, or None. Only the worker's thread writes it.
     """
 
-    def __init__(
-        self, name: str, mailbox: Mailbox, descriptors: DescriptorWait, on_error: Callback
-    ) -> None:
-        self._descriptors = descriptors
+    def __init__(self, name: str, mailbox: Mailbox, on_error: Callback) -> None:
+        self._descriptors = mailbox.descriptors
         self._post, self._gil = mailbox.post, mailbox.gil
         self._on_error = on_error
         self._jobs: queue.SimpleQueue[_Job] = queue.SimpleQueue()
