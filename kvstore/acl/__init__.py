@@ -7,6 +7,7 @@ this package's HCL parser and authorizer, but stores its own tokens, policies an
 - hcl: a parser for HCL, HashiCorp's configuration language;
 - language: a parser for access control rules;
 - legacy: conversion of ACL tokens from before Consul 1.4;
+- compiled: the rules of policies, compiled for fast look-ups;
 - authorizer: access decisions based on the merged rules of several policies;
 - access: the replicated tables of policies, roles and tokens, and the permission that each
   operation requires.

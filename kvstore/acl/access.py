@@ -19,11 +19,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
-from typing import Final
+from typing import Final, TypeAlias
 
 from attrs import frozen
 
 from kvstore.acl.authorizer import Authorizer, Cause, Decision
+from kvstore.acl.compiled import CompiledPolicies
 from kvstore.acl.rules import (
     ANONYMOUS,
     GLOBAL_MANAGEMENT,
@@ -98,8 +99,11 @@ MANAGEMENT_POLICY: Final = Policy(
     "may do everything, and always exists",
 )
 
-#: Maximum number of cached authorizers. A full cache is cleared.
+#: Maximum number of cached authorizers. A full cache is cleared, which discards no compiled rules.
 _AUTHORIZERS_MAX: Final = 1024
+
+#: The compiled rules by the name of a policy or token, each with the rules that were compiled.
+_Compiled: TypeAlias = dict[str, tuple[tuple[Rule, ...], CompiledPolicies]]
 
 _ANONYMOUS: Final = Token(ANONYMOUS)
 
@@ -123,9 +127,12 @@ class Acl:
         self._roles: Table[Role] = Table()
         self._tokens: Table[Token] = Table()
         self._by_secret: dict[str, str] = {}
-        # Cached authorizers by accessor ID. A change replaces the cache last, and `authorizer`
-        # fetches it first, so an overlapping read cannot leave outdated rules for a command.
-        self._authorizers: dict[str, Authorizer] = {}
+        self._compiled_policies: _Compiled = {}
+        self._compiled_tokens: _Compiled = {}
+        # Cached authorizers by what a token grants, so a changed token finds another one. Any other
+        # change replaces the cache last, and `authorizer` fetches it first, so an overlapping read
+        # cannot leave outdated rules for a command.
+        self._authorizers: dict[object, Authorizer] = {}
 
     @property
     def mode(self) -> AclMode:
@@ -183,12 +190,15 @@ class Acl:
             token = _ANONYMOUS
         if token.expires is not None and token.expires <= now:
             return None
-        found = cache.get(accessor)
+        own = _compile(self._compiled_tokens, accessor, token.rules) if token.rules else None
+        grants = token.policies, token.roles, token.management, own
+        found = cache.get(grants)
         if found is None:
             if len(cache) >= _AUTHORIZERS_MAX:
                 cache.clear()
-            found = cache[accessor] = Authorizer(
-                self._policies_of(token),
+            policies = [] if token.management else self._policies_of(token)
+            found = cache[grants] = Authorizer(
+                policies if own is None else [*policies, own],
                 allow=self._mode is AclMode.ALLOW,
                 management=token.management,
             )
@@ -286,7 +296,6 @@ class Acl:
         assert self.problem(token) is None, self.problem(token)
         self.drop_token(token.accessor)
         self._tokens.assign(token.accessor, token)
-        self._authorizers = {}
         if token.secret:
             self._by_secret[token.secret] = token.accessor
 
@@ -298,6 +307,7 @@ class Acl:
         created again.
         """
         is_dropped = name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
+        self._compiled_policies.pop(name, None)
         self._authorizers = {}
         return is_dropped
 
@@ -309,7 +319,7 @@ class Acl:
 
     def drop_token(self, accessor: str) -> bool:
         token = self._tokens.discard(accessor)
-        self._authorizers = {}
+        self._compiled_tokens.pop(accessor, None)
         if token is None:
             return False
         self._by_secret.pop(token.secret, None)
@@ -341,17 +351,25 @@ class Acl:
             raise ValueError("two tokens have the same secret")
         vars(self).update(vars(loaded))
 
-    def _policies_of(self, token: Token) -> list[Policy]:
-        """Return all policies that apply to a token, directly or through the token's roles.
-
-        Rules that are stored in the token itself (`Token.rules`) form one additional policy.
-        """
+    def _policies_of(self, token: Token) -> list[CompiledPolicies]:
+        """Return the policies that apply to a token, directly or through the token's roles."""
         names = list(token.policies)
         for role in token.roles:
             if role in self._roles:
                 names += self._roles[role].policies
-        found = [self._policies[name] for name in dict.fromkeys(names) if name in self._policies]
-        return [*found, Policy(token.accessor, token.rules)] if token.rules else found
+        return [
+            _compile(self._compiled_policies, name, policy.rules)
+            for name in dict.fromkeys(names)
+            if (policy := self._policies.get(name)) is not None
+        ]
+
+
+def _compile(cache: _Compiled, name: str, rules: tuple[Rule, ...]) -> CompiledPolicies:
+    """Return the compiled `rules` of the policy or token `name`, from `cache` if it has them."""
+    known = cache.get(name)
+    if known is None or known[0] is not rules:
+        known = cache[name] = rules, CompiledPolicies([Policy(name, rules)])
+    return known[1]
 
 
 _EVERYTHING: Final = Authorizer((), allow=True, management=True)

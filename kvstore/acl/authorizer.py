@@ -9,33 +9,30 @@ it grants. Among rules for the same exact label or for the same prefix, the prec
 to lowest is deny, write, list, read. The order of policies and rules does not affect a decision.
 Tokens and their expiry are handled in access.py.
 
-Rules are stored in dicts by label, and the distinct lengths of all rule prefixes are kept in
-descending order. To find the longest matching prefix rule, the authorizer looks up the label
-truncated to each of those lengths, instead of walking a tree.
-
 Source: Consul acl/policy_authorizer.go, acl/policy_merger.go, acl/static_authorizer.go.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Callable, Iterable
 from enum import Enum
-from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import frozen
 
+from kvstore.acl.compiled import CombinedRules, CompiledPolicies, Grant
 from kvstore.acl.rules import LABELLED, UNLABELLED, Level, Policy, Rule, describe_rule
 from kvstore.keys import prefix_end
 
 _DENY, _READ, _WRITE = Level.DENY, Level.READ, Level.WRITE
-_LEVELS: Final = tuple(Level)
 #: Maximum number of keys whose access level an authorizer caches, and maximum length of a cached
 #: key. A full cache is cleared. Clients choose the keys, so these limits bound memory use to about
 #: a megabyte.
 _MEMO_SIZE: Final = 4096
 _MEMO_LENGTH: Final = 128
+#: Finding the end of a run of readable keys costs about as much as testing this many cached keys.
+_RUN_COST: Final = 32
 
 #: The resource types for which access can be checked: every type of the rule language, and
 #: `intention` (Consul's rules for connections between services), which `service` rules control.
@@ -92,107 +89,11 @@ class Decision:
         return f"{what} is {verb} by {self.cause.value}"
 
 
-# Extracts the label of a (label, grant) pair, or the start of a range.
-_first: Final = itemgetter(0)
-
-#: A merged rule: its level, the rule and the name of its policy.
-_Grant: TypeAlias = tuple[int, Rule, str]
-
-
-def _rank(level: int) -> int:
-    """Return an access level's precedence among ACL rules for the same name or prefix.
-
-    A greater result means a higher precedence. The ascending order is read, list, write, deny.
-    """
-    return level or len(_LEVELS)
-
-
-class _Table:
-    """The merged access rules for one resource type, such as `key`, indexed by resource name."""
-
-    __slots__ = ("_exact", "_lengths", "_prefixes", "_weak", "_weak_grants")
-
-    def __init__(self, exact: dict[str, _Grant], prefixes: dict[str, _Grant]) -> None:
-        self._exact = exact
-        self._prefixes = prefixes
-        self._lengths = tuple(sorted({len(label) for label in prefixes}, reverse=True))
-        both = [*exact.items(), *prefixes.items()]
-        # For each level, the sorted labels whose rules grant less than that level. A binary search
-        # then finds whether a range contains such a label.
-        weak = [sorted((i for i in both if i[1][0] < level), key=_first) for level in _LEVELS]
-        self._weak = [[label for label, _ in items] for items in weak]
-        self._weak_grants = [[grant for _, grant in items] for items in weak]
-
-    def find(self, label: str) -> _Grant | None:
-        """Return the rule that applies to the resource name `label`, or None if no rule matches.
-
-        An exact match takes precedence. Otherwise, the rule with the longest matching prefix
-        applies.
-        """
-        found = self._exact.get(label)
-        if found is None:
-            prefixes, size = self._prefixes, len(label)
-            for length in self._lengths:
-                if length <= size:
-                    found = prefixes.get(label[:length])
-                    if found is not None:
-                        return found
-        return found
-
-    def find_range(self, start: str, end: str | None, level: int) -> _Grant | None:
-        """Return the ACL rule that grants or denies access to the range of labels [`start`, `end`).
-
-        A label is the name of a resource, such as a key. `end` is exclusive, and None means no
-        upper bound.
-
-        If a rule applies to part of the range and grants a lower access level than `level`, return
-        that rule. Otherwise, return the longest prefix rule that covers the whole range, or None.
-        """
-        size = len(start)
-        covering = None
-        for length in self._lengths:
-            found = self._prefixes.get(start[:length]) if length <= size else None
-            if found is None:
-                continue
-            above = prefix_end(start[:length])
-            if above is None or (end is not None and end <= above):
-                covering = found
-                break
-            if found[0] < level:
-                return found
-        weak = self._weak[level]
-        at = bisect_left(weak, start)
-        if at < len(weak) and (end is None or weak[at] < end):
-            # If both a prefix rule and an exact rule have this label, either may be returned.
-            return self._weak_grants[level][at]
-        return covering
-
-    def reach(self) -> list[tuple[str, str | None]]:
-        """Return the ranges of resource names on which some rule grants read access.
-
-        The ranges are sorted and disjoint, and may include names for which a more specific rule
-        denies access. Each range is (start, exclusive end), and an end of None means no upper
-        bound.
-        """
-        found: list[tuple[str, str | None]] = []
-        readable = [(label, prefix_end(label)) for label in self._granting(self._prefixes)]
-        # The range of an exact rule ends at the smallest string that sorts after the label.
-        readable += [(label, label + "\0") for label in self._granting(self._exact)]
-        for low, high in sorted(readable, key=_first):
-            # Two ranges are either disjoint or nested, and an outer range sorts first.
-            if not found or (found[-1][1] is not None and found[-1][1] <= low):
-                found.append((low, high))
-        return found
-
-    def _granting(self, grants: dict[str, _Grant]) -> list[str]:
-        return [label for label, grant in grants.items() if grant[0] >= _READ]
-
-
 class Authorizer:
     """Evaluates a set of policies to decide whether a permission is granted.
 
     Args:
-        policies: The policies, in any order.
+        policies: The policies, in any order. Those that are already compiled are not copied.
         allow: Whether access is granted where no rule applies. This default does not apply to the
             `acl` resource, which requires an explicit rule.
         management: Whether all permissions are granted, regardless of the policies.
@@ -205,22 +106,29 @@ class Authorizer:
     key write on 'a/bc' is denied by key_prefix "a/" { policy = "read" } of 'web'
     """
 
-    __slots__ = ("_default", "_keys", "_levels", "_reach", "_tables", "management")
+    __slots__ = ("_default", "_keys", "_levels", "_parts", "_rules", "management")
 
     def __init__(
-        self, policies: Iterable[Policy], *, allow: bool, management: bool = False
+        self,
+        policies: Iterable[Policy | CompiledPolicies],
+        *,
+        allow: bool,
+        management: bool = False,
     ) -> None:
         self.management = management
         self._default = _WRITE if allow or management else _DENY
-        merged = _merge(() if management else policies)
-        names = sorted({resource for resource, _ in merged} | {"key"})
-        self._tables = {
-            name: _Table(merged.get((name, False), {}), merged.get((name, True), {}))
-            for name in names
-        }
-        self._keys = self._tables["key"]
+        self._parts: list[CompiledPolicies] = []
+        plain = []
+        for policy in () if management else policies:
+            if isinstance(policy, CompiledPolicies):
+                self._parts.append(policy)
+            else:
+                plain.append(policy)
+        if plain:
+            self._parts.append(CompiledPolicies(plain))
+        self._keys = CombinedRules(self._parts, "key")
+        self._rules = {"key": self._keys}
         self._levels: dict[str, int] = {}
-        self._reach: list[tuple[str, str | None]] | None = None
 
     def allows_key(self, key: str, level: int) -> bool:
         """Return whether the access level `level`, or a higher level, is granted on a key.
@@ -237,30 +145,30 @@ class Authorizer:
                 self._levels[key] = granted
         return granted >= level
 
-    def reach(self, start: str, end: str | None) -> list[tuple[str, str | None]]:
-        """Return the sorted subranges of [`start`, `end`) in which the policies may allow reads.
+    def reach(
+        self, start: str, end: str | None, seek: Callable[[str], str | None] = str
+    ) -> list[tuple[str, str | None]]:
+        """Return the sorted, disjoint subranges of [`start`, `end`) whose keys may be read.
 
         An end of None means no upper bound.
 
-        The subranges contain every readable key of the range, but may also contain unreadable keys.
-        A range read therefore needs to scan only the subranges. If access is granted by default,
-        the only subrange is the whole range.
+        `seek` returns the first existing key from a string on, or None. If it is given, the result
+        is exact only for the existing keys, and rules that match none of them cost nothing.
 
-        Complexity: O(rules log rules) the first time, then O(subranges + log rules).
+        Complexity: one step for each run of readable or of unreadable keys.
         """
-        if self._default >= _READ:
-            return [(start, end)]
-        if self._reach is None:
-            self._reach = self._keys.reach()
-        found = []
-        first = max(0, bisect_right(self._reach, start, key=_first) - 1)
-        for place in range(first, len(self._reach)):
-            low, high = self._reach[place]
-            if end is not None and low >= end:
+        found: list[tuple[str, str | None]] = []
+        was_readable = False
+        following: str | None = start
+        while following is not None and (end is None or following < end):
+            low = seek(following)
+            if low is None or (end is not None and low >= end):
                 break
-            part = max(low, start), end if high is None or (end and end < high) else high
-            if part[1] is None or part[0] < part[1]:
-                found.append(part)
+            is_readable, following = self._keys.run_from(low, self._default)
+            if is_readable:
+                high = end if following is None or (end and end < following) else following
+                found.append((found.pop()[0] if was_readable else low, high))
+            was_readable = is_readable
         return found
 
     def allows_range(self, start: str, end: str | None, level: int) -> bool:
@@ -274,8 +182,27 @@ class Authorizer:
 
     def filter_keys(self, keys: Iterable[str], level: int = _READ) -> list[str]:
         """Return the keys on which the access level `level` is granted, in their original order."""
+        keys = list(keys)
+        allowed: set[str] = set()
+        rest = keys
+        if level == _READ and len(keys) >= _RUN_COST:
+            # Neighbouring keys usually have the same rule. Give up if the runs are short.
+            ordered, at = sorted(keys), 0
+            for _ in range(len(keys) // _RUN_COST):
+                is_readable, end = self._keys.run_from(ordered[at], self._default)
+                first, at = at, len(keys) if end is None else bisect_left(ordered, end)
+                if at - first == len(keys):
+                    return keys if is_readable else []
+                if is_readable:
+                    allowed.update(ordered[first:at])
+                if at == len(keys):
+                    break
+            rest = ordered[at:]
         allows = self.allows_key
-        return [key for key in keys if allows(key, level)]
+        for key in rest:
+            if allows(key, level):
+                allowed.add(key)
+        return list(filter(allowed.__contains__, keys))
 
     def decide(self, resource: str, label: str, level: Level) -> Decision:
         """Return a `Decision` on whether the access level `level` is granted on one resource.
@@ -293,6 +220,8 @@ class Authorizer:
         found = self._find(resource, label)
         if found is None and resource in {"mesh", "peering"}:
             found = self._find("operator", label)
+        elif resource == "intention":
+            found = _intention(found, self._find("service", label))
         return self._decision(found, resource, label, level)
 
     def decide_range(self, start: str, end: str | None, level: Level) -> Decision:
@@ -316,13 +245,15 @@ class Authorizer:
         """
         return self.decide_range(prefix, prefix_end(prefix), level)
 
-    def _find(self, resource: str, label: str) -> _Grant | None:
-        table = self._tables.get(resource)
-        return None if table is None else table.find(label)
+    def _find(self, resource: str, label: str) -> Grant | None:
+        rules = self._rules.get(resource)
+        if rules is None:
+            rules = self._rules[resource] = CombinedRules(self._parts, resource)
+        return rules.find(label)
 
-    def _decision(self, found: _Grant | None, resource: str, label: str, level: Level) -> Decision:
+    def _decision(self, found: Grant | None, resource: str, label: str, level: Level) -> Decision:
         if found is not None:
-            granted, rule, policy = found
+            granted, rule, policy, _ = found
             return Decision(granted >= level, resource, label, level, Cause.RULE, rule, policy)
         if self.management:
             return Decision(True, resource, label, level, Cause.MANAGEMENT)
@@ -330,30 +261,9 @@ class Authorizer:
         return Decision(default >= level, resource, label, level, Cause.DEFAULT)
 
 
-def _merge(policies: Iterable[Policy]) -> dict[tuple[str, bool], dict[str, _Grant]]:
-    """Merge the policies' rules, keeping the rule with the highest precedence for each label.
-
-    Each key of the result is a pair `(resource_type, is_prefix)`. Each value is a dict that maps a
-    label, which is a resource name or a prefix, to the rule that is kept.
-    """
-    merged: dict[tuple[str, bool], dict[str, _Grant]] = {}
-
-    def add(resource: str, level: Level, rule: Rule, policy: str) -> None:
-        grants = merged.setdefault((resource, rule.prefix), {})
-        known = grants.get(rule.label)
-        # Among equal rules, report the policy whose name sorts first, regardless of policy order.
-        if known is None or (-_rank(level), policy) < (-_rank(known[0]), known[2]):
-            grants[rule.label] = (level, rule, policy)
-
-    for policy in policies:
-        for rule in policy.rules:
-            add(rule.resource, rule.level, rule, policy.name)
-            if rule.intentions is not None:
-                add("intention", rule.intentions, rule, policy.name)
-    for form in (False, True):
-        intentions = merged.get(("intention", form), {})
-        for label, (level, rule, name) in merged.get(("service", form), {}).items():
-            # Read or write permission on a service implies only read permission on its intentions.
-            if label not in intentions:
-                add("intention", _READ if level >= _READ else _DENY, rule, name)
-    return merged
+def _intention(explicit: Grant | None, service: Grant | None) -> Grant | None:
+    """Return the explicit rule for a service's intentions, unless `service` is more specific."""
+    if service is None or (explicit is not None and explicit[3][:2] <= service[3][:2]):
+        return explicit
+    # Read or write permission on a service implies only read permission on its intentions.
+    return (min(service[0], _READ), *service[1:])

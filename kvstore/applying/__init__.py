@@ -6,6 +6,7 @@ The modules are:
 - mistakes: exceptions for fields and arguments of the wrong type;
 - first_time: handling of TTLs that are set before any command has supplied the current time;
 - operations, reading, checks: writes, reads and comparisons;
+- readable_keys: the keys of a range that a token may read;
 - answers: size limits on results;
 - transactions, draft: atomic execution of several operations;
 - session_commands: sessions and expiry;

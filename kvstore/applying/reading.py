@@ -14,7 +14,6 @@ agent/consul/kvs_endpoint.go (grouping, filtering).
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain, starmap
 from operator import itemgetter
 from typing import Final, TypeAlias, cast
 
@@ -32,6 +31,7 @@ from kvstore.applying.fields import (
     switch_fault,
     text_fault,
 )
+from kvstore.applying.readable_keys import ReadableKeys
 from kvstore.commands import Count, Get, Keys, Range
 from kvstore.config import KEY_SIZE_LIMIT
 from kvstore.entry import CREATE_REVISION, KEY, LOCK_AND_TTL, MOD_REVISION, VALUE, VERSION, Record
@@ -190,22 +190,18 @@ class _Source:
         self.index = writer.index_to_wait(tree.index_below(tree.directories.enclosing(*bounds)))
         self.filtered = False
         self.is_now = revision is None or writer.is_now(revision)
-        self.keys: OrderedKeys | PastKeys = tree.keys
+        keys: OrderedKeys | PastKeys = tree.keys
         self._record: Callable[[str], Record | None] = tree.records.get
         if revision is not None and not self.is_now:
-            self.keys = writer.past_keys(*bounds, revision)
+            keys = writer.past_keys(*bounds, revision)
             self._record = lambda key: writer.past(key, revision)
+        self.keys: OrderedKeys | PastKeys | ReadableKeys = keys
         if readable is not None:
-            # Key rules apply only to ordinary keys. If the range includes hidden keys, `_readable`
-            # has already checked the permission to read the hidden keys.
-            parts = readable.reach(max(bounds[0], VISIBLE), bounds[1])
-            found = chain.from_iterable(starmap(self.keys.between, parts))
-            allowed = self.keys.between(bounds[0], VISIBLE) + readable.filter_keys(found)
+            self.keys = ReadableKeys(keys, *bounds, readable)
             # A client without a token must not learn that keys were omitted (Consul's
             # agent/consul/rpc.go maskResultsFilteredByACLs).
             known = state.actor not in {None, ANONYMOUS}
-            self.filtered = known and len(allowed) < self.keys.count(*bounds)
-            self.keys = OrderedKeys(allowed)
+            self.filtered = known and self.keys.count(*bounds) < keys.count(*bounds)
 
     def between(
         self, low: str, high: str | None, limit: int | None = None, *, reverse: bool = False
@@ -433,7 +429,11 @@ def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, in
 
 
 def _fold(
-    keys: OrderedKeys | PastKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
+    keys: OrderedKeys | PastKeys | ReadableKeys,
+    bounds: Bounds,
+    prefix: str,
+    separator: str,
+    limit: int | None,
 ) -> list[str]:
     """Return the first `limit` names (all if None) of a directory-style listing of a key range.
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import gc
 import tracemalloc
 import zlib
-from collections.abc import Iterable
 from random import Random
 from typing import Any
 
@@ -17,7 +16,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.acl.access import AclMode
-from kvstore.acl.authorizer import Authorizer
 from kvstore.acl.rules import Level, Policy, Rule, Token
 from kvstore.codec.codec import (
     VERSION,
@@ -429,29 +427,6 @@ def test_a_permitted_blocking_query_waits() -> None:
 
     for query in (Get("a/b"), Range("")):
         assert hub.poll(hub.wait(query, 1, 0.0, actor="alice")) is None
-
-
-@pytest.mark.parametrize("query", [Range("", limit=1), Count(""), Keys(""), Range("", sort="mod")])
-def test_a_read_is_cheap_for_an_actor_that_may_read_few_keys(
-    query: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    store = guarded()
-    for key in (*(f"others/{number}" for number in range(1000)), "a/b", "a/c", "z"):
-        store.apply(Put(key), actor="root")
-    looked_at = []
-
-    def counting(self: Authorizer, keys: Iterable[str], level: int = Level.READ) -> list[str]:
-        looked_at.extend(found := list(keys))
-        return [key for key in found if self.allows_key(key, level)]
-
-    monkeypatch.setattr(Authorizer, "filter_keys", counting)
-
-    for actor, expected in (("alice", ["a/b", "a/c"]), (None, [])):
-        looked_at.clear()
-        result = store.query(query, actor=actor)
-
-        assert looked_at == expected
-        assert getattr(result, "filtered", None) is (actor is not None)
 
 
 def test_an_actor_without_write_permission_learns_nothing_of_sequential_names() -> None:

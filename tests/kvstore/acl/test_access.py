@@ -88,13 +88,15 @@ def test_a_token_expires_exactly_at_its_deadline(acl: Acl) -> None:
     assert acl.explain(None, "get", "a", now=1000).cause is Cause.TOKEN_EXPIRED
 
 
-def test_an_authorizer_is_compiled_once_for_each_state_of_the_tables(acl: Acl) -> None:
+def test_an_authorizer_is_kept_until_a_policy_changes(acl: Acl) -> None:
     first = acl.authorizer("alice")
 
     assert acl.authorizer("alice") is first
 
     acl.set_token(Token("bob"))
+    assert acl.authorizer("alice") is first
 
+    acl.set_policy(WEB)
     assert acl.authorizer("alice") is not first
 
 
@@ -330,11 +332,11 @@ def test_own_rules_name_the_token(acl: Acl) -> None:
     )
 
 
-def test_tokens_whose_rules_are_kept_compiled_are_not_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_of_authorizers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access_module, "_AUTHORIZERS_MAX", 2)
     acl = Acl(AclMode.DENY)
     for name in "abc":
-        acl.set_token(Token(name, management=True))
+        acl.set_token(Token(name, rules=(Rule("key", name),)))
 
     first = [acl.authorizer(name) for name in "ab"]
     third = acl.authorizer("c")
