@@ -122,6 +122,14 @@ class History:
         assert change is not None, sequence
         return change
 
+    def each_at(self, sequences: list[int]) -> list[Change]:
+        """Return `at` of one or more sequence numbers, which are in ascending order."""
+        first, end = sequences[0], sequences[-1] + 1
+        if end - first == len(sequences):
+            return self.between(first, end)
+        changes, base = self.changes, self.base
+        return cast("list[Change]", [changes[sequence - base] for sequence in sequences])
+
     def since(self, sequence: int) -> list[Change]:
         """Return the changes with sequence number `sequence` or greater, in O(changes) time.
 

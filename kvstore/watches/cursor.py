@@ -9,21 +9,45 @@ not queued yet, the watch ends with a final batch of the kind "lost".
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import compress
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 import attrs
 
-from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change, make_event
+from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change
 from kvstore.state.history import History
+from kvstore.watches.events import SharedEvents
+from kvstore.watches.search import SEARCH_COST, HistorySearch
 from kvstore.watches.values import BOTH, WatchBatch, WatchSpec
 
-#: Maximum number of changes that one poll reads from the history.
+#: One poll searches the history until that has cost as much as scanning this many changes.
 SCAN: Final = 4096
 
 # A position before the start of every history.
 _LOST: Final = -1
 
+_key: Final = itemgetter(CHANGED_KEY)
+
 Filter: TypeAlias = Callable[[Iterable[str]], list[str]] | None
+
+
+@attrs.frozen
+class Shared:
+    """The caches that the watches of one store share."""
+
+    search: HistorySearch = attrs.field(factory=HistorySearch)
+    events: SharedEvents = attrs.field(factory=SharedEvents)
+
+    def clear(self) -> None:
+        """Prepare for another history."""
+        self.search.clear()
+        self.events.clear()
+
+    def expire(self, history: History) -> None:
+        """Release memory, after `history` has changed."""
+        self.search.forget_freed(history)
+        self.events.clear()
 
 
 @attrs.define(eq=False)
@@ -33,6 +57,7 @@ class WatchCursor:
     Attributes:
         id: The watch ID.
         spec: The selected keys and the options of the watch.
+        shared: The caches of all watches.
         place: The sequence number of the next change to copy from the store's history into
             `pending`. None if the watch has caught up and receives new changes through `notify`.
         pending: The queued changes, in order. Their sequence numbers are lower than `place`.
@@ -46,6 +71,7 @@ class WatchCursor:
 
     id: int
     spec: WatchSpec
+    shared: Shared
     place: int | None = attrs.field(init=False)
     pending: list[Change] = attrs.field(init=False, factory=list)
     room: int = attrs.field(init=False)
@@ -82,6 +108,13 @@ class WatchCursor:
         else:
             self.pending.append(change)
         return True
+
+    def notify_all(self, sequences: list[int], changes: list[Change]) -> bool:
+        """Like `notify`, for one or more changes in order."""
+        if len(self.pending) + len(changes) <= self.room:
+            self.pending += changes
+            return True
+        return self.place is None and self._queue(sequences, changes) is not None
 
     def go_on_at(self, sequence: int) -> None:
         """Make a watch that has missed changes catch up from the store's change history.
@@ -159,24 +192,41 @@ class WatchCursor:
         kind = "delete" if change[NEW] is None else "put"
         return change[REVISION] >= (self.spec.from_revision or 0) and kind in self.spec.kinds
 
+    def _queue(self, sequences: list[int], changes: list[Change]) -> bool | None:
+        """Queue the wanted `changes`; return whether all fit, or None if none is wanted.
+
+        The cursor moves to the first change that does not fit.
+        """
+        spec, pending = self.spec, self.pending
+        if not (self._is_plain or (spec.kinds == BOTH and self._wants(changes[0]))):
+            wanted = list(map(self._wants, changes))
+            sequences, changes = list(compress(sequences, wanted)), list(compress(changes, wanted))
+        taken, capacity = 0, spec.pending_max * (2 if spec.coalesce else 1)
+        while taken < len(changes):
+            if self._is_full():
+                self._go_to(sequences[taken], changes[taken][REVISION])
+                return False
+            first, taken = taken, taken + capacity - len(pending)
+            pending += changes[first:taken]
+        return True if changes else None
+
     def _read_on(self, history: History, end: int) -> None:
         """Read the next changes from the history, and queue the changes that match the watch.
 
-        The scan stops after `SCAN` changes, at the sequence number `end`, or when the queue
+        The search stops at the cost `SCAN`, at the sequence number `end`, or when the queue
         (`pending`) is full.
         """
-        place = self.place
+        place, bounds, budget = self.place, self.spec.bounds, SCAN
         assert place is not None
-        (low, high), pending = self.spec.bounds, self.pending
-        stop = min(end, place + SCAN)
-        while place < stop:
-            change = history.at(place)
-            key = change[CHANGED_KEY]
-            if low <= key and (high is None or key < high) and self._wants(change):
-                if self._is_full():
-                    break
-                pending.append(change)
-            place += 1
+        # The steps double, so that little is read in vain, whether few or many changes match.
+        step = wanted = max(SEARCH_COST, self.spec.pending_max - len(self.pending) + 1)
+        while place < end and budget > 0:
+            found, place, cost = self.shared.search.find(
+                history, bounds, range(place, end), wanted=wanted, scan_max=min(step, budget)
+            )
+            if found and self._queue(found, history.each_at(found)) is False:
+                return
+            budget, step = budget - cost, 2 * step
         if place < end:
             self._go_to(place, history.at(place)[REVISION])
         else:
@@ -236,15 +286,14 @@ class WatchCursor:
         revision = part[-1][REVISION] - fragment
         more = bool(self.pending) or self.place is not None
         if readable is not None:
-            allowed = set(readable(change[CHANGED_KEY] for change in part))
-            part = [change for change in part if change[CHANGED_KEY] in allowed]
+            keys = readable(map(_key, part))
+            if len(keys) < count:
+                part = list(compress(part, map(set(keys).__contains__, map(_key, part))))
             if not part:
                 # Hide even the number of changes to keys that the actor may not read.
                 return WatchBatch(self.id, "progress", revision, more=True) if more else None
         self.reported = True
-        events = tuple(
-            make_event(change, previous=spec.previous, keys_only=spec.keys_only) for change in part
-        )
+        events = self.shared.events.of(part, spec)
         if spec.once:
             return WatchBatch(self.id, "events", revision, events, final=True)
         return WatchBatch(self.id, "events", revision, events, more, fragment)
@@ -256,6 +305,8 @@ def coalesced(changes: Sequence[Change]) -> list[Change]:
     The merged change is a copy of the key's newest change. However, the merged change's `OLD` field
     holds the key's record from before the oldest change.
     """
+    if len(set(map(_key, changes))) == len(changes):
+        return list(changes)
     newest: dict[str, Change] = {}
     for change in changes:
         revision, key, new, old, cause, link = change

@@ -32,13 +32,15 @@ from warnings import warn
 from kvstore.acl.rules import Level
 from kvstore.applying.mistakes import check_types
 from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change
+from kvstore.config import INTEGER_MAX
 from kvstore.copying import NoShallowCopy
 from kvstore.entry import DIRECTORY
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
 from kvstore.results import Applied
 from kvstore.store import Store
-from kvstore.watches.cursor import Filter, WatchCursor
-from kvstore.watches.index import UNKNOWN, WatchIndex
+from kvstore.watches.cursor import Filter, Shared, WatchCursor
+from kvstore.watches.groups import Groups, Watcher
+from kvstore.watches.index import UNKNOWN
 from kvstore.watches.values import (
     Actor,
     Unrestricted,
@@ -53,14 +55,17 @@ from kvstore.watches.values import (
 )
 from kvstore.watches.wait import Query, Wait, selected_by
 
-#: A watch or a wait (a blocking query).
-Watcher: TypeAlias = WatchCursor | Wait
-
 #: Published changes are dispatched to watches once this many have accumulated.
 GATHER: Final = 256
 
+# After each part of this many changes, the watchers that ignore the rest leave the index.
+_PART: Final = 2048
+
 # With more ready watches than this, `distributing` takes smaller slices.
 _FANOUT: Final = 8
+
+# The revision of the last change in each key range.
+_Indexes: TypeAlias = dict[tuple[str, str | None], int]
 
 
 class Watches(NoShallowCopy):
@@ -88,14 +93,15 @@ class Watches(NoShallowCopy):
         check_whole("watches_max", watches_max, 1)
         self._store = store
         self._watches_max = watches_max
-        self._index: WatchIndex[Watcher] = WatchIndex(store.config.separator)
         self._all: dict[int, Watcher] = {}
-        # The watchers that `distributing` has taken out of the index, as they ignore new changes.
+        # The watchers that `_suspend` has taken out of the index, as they ignore new changes.
         self._suspended: dict[int, Watcher] = {}
         # Invariant: this is greater than every ID that has been used.
         self._next_id = 1
         # IDs of watches with something to poll, in the order in which they became ready.
         self._ready: dict[int, None] = {}
+        self._groups = Groups(store.config.separator, self._ready)
+        self._shared = Shared()
         # Changes that were published but not dispatched yet. They are kept here because the history
         # may discard them before they are dispatched.
         self._gathered: list[Change] = []
@@ -206,7 +212,7 @@ class Watches(NoShallowCopy):
         id_ = self._claim(id)
         self._now = max(self._now, now)
         self._distribute()
-        cursor = WatchCursor(id_, spec)
+        cursor = WatchCursor(id_, spec, self._shared)
         history = self._store.state.tree.history
         if spec.from_revision is not None:
             is_foreign = spec.from_revision > self._newest + 1 and not spec.may_lag
@@ -278,7 +284,7 @@ class Watches(NoShallowCopy):
         self._distribute()
         wait = Wait(id_, query, spec, index, actor)
         self._add(wait)
-        if self._is_news(wait) or self._is_denied(wait):
+        if self._is_news(wait, {}) or self._is_denied(wait):
             self._finish(wait)
         elif timeout is not None:
             self._arm(id_, self._now + timeout)
@@ -347,13 +353,23 @@ class Watches(NoShallowCopy):
             return
         history = store.state.tree.history
         self._store, self._end, self._newest = store, history.sequence, store.state.newest
+        self._shared.clear()
+        indexes: _Indexes = {}
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
-                if self._is_news(watcher):
+                if self._is_news(watcher, indexes):
                     self._finish(watcher)
             else:
                 watcher.move(history, end, newest)
                 self._ready[id_] = None
+
+    def _headroom(self) -> tuple[int, int]:
+        """Return the number of changes so far, and about how many of them the history can keep."""
+        config, history = self._store.config, self._store.state.tree.history
+        kept = INTEGER_MAX if config.history_changes is None else config.history_changes
+        if config.history_bytes is not None or config.history_age is not None:
+            kept = min(kept, len(history))
+        return history.sequence, kept
 
     def _lose_ahead(self) -> None:
         """Lose the watches that resume after a revision that the store has not reached."""
@@ -377,6 +393,7 @@ class Watches(NoShallowCopy):
         self._store = store
         history = store.state.tree.history
         self._gathered = []
+        self._shared.clear()
         self._end, self._newest = history.sequence, store.state.newest
         for id_, watcher in self._all.items():
             self._ready[id_] = None
@@ -457,16 +474,19 @@ class Watches(NoShallowCopy):
                 return
             self._dispatch(history.between(self._end, end), self._end)
             self._end, self._gathered = end, []
-            for id_ in self._ready.keys() - self._suspended.keys():
-                watcher = self._all[id_]
-                if watcher.is_ready if isinstance(watcher, Wait) else watcher.place is not None:
-                    self._index.remove(id_, watcher.spec)
-                    self._suspended[id_] = watcher
+            self._suspend()
             yield
 
+    def _suspend(self) -> None:
+        for id_ in self._ready.keys() - self._suspended.keys():
+            watcher = self._all[id_]
+            if watcher.is_ready if isinstance(watcher, Wait) else watcher.place is not None:
+                self._groups.remove(watcher)
+                self._suspended[id_] = watcher
+
     def _restore_suspended(self) -> None:
-        for id_, watcher in sorted(self._suspended.items()):
-            self._index.add(id_, watcher, watcher.spec)
+        for _, watcher in sorted(self._suspended.items()):
+            self._groups.add(watcher)
         self._suspended.clear()
 
     def _distribute(self) -> None:
@@ -487,36 +507,45 @@ class Watches(NoShallowCopy):
             self._catch_up(first)
             return
         self._dispatch(changes, first)
+        if self._suspended:
+            self._restore_suspended()
 
     def _dispatch(self, changes: list[Change], first: int) -> None:
-        directories = self._store.state.tree.directories
+        tree = self._store.state.tree
+        directories = tree.directories
         is_replaced = directories is not self._directories
         if is_replaced:
             # The separator may have changed.
             self._directories = directories
-            self._index = WatchIndex(directories.separator)
+            self._groups = Groups(directories.separator, self._ready)
             self._suspended.clear()
-            for id_, watcher in self._all.items():
-                self._index.add(id_, watcher, watcher.spec)
+            for watcher in self._all.values():
+                self._groups.add(watcher)
+        self._shared.expire(tree.history)
+        distribute = self._distribute_by_number
         if is_replaced or self._reused != directories.reused:
             # The directory numbers in these changes may now be unused or belong to other
             # directories.
             self._reused = directories.reused
-            self._index.forget()
-            self._distribute_by_name(changes, first)
-        elif self._all:
-            self._distribute_by_number(changes, first)
+            self._groups.index.forget()
+            distribute = self._distribute_by_name
+        for at in range(0, len(changes) if self._all else 0, _PART):
+            if at:
+                self._suspend()
+            distribute(changes[at : at + _PART], first + at)
+            if self._groups.notified:
+                self._groups.flush()
 
     def _distribute_by_name(self, changes: list[Change], sequence: int) -> None:
         ready = self._ready
         for change in changes:
-            for watcher in self._index.find(change[CHANGED_KEY]):
+            for watcher in self._groups.index.find(change[CHANGED_KEY]):
                 if watcher.notify(sequence, change):
                     ready[watcher.id] = None
             sequence += 1
 
     def _distribute_by_number(self, changes: list[Change], first: int) -> None:
-        index, ready, directories = self._index, self._ready, self._directories
+        index, ready, directories = self._groups.index, self._ready, self._directories
         index.make_room(len(directories.names))
         remembered, has_more = index.remembered, index.has_more
         for sequence, change in enumerate(changes, first):
@@ -549,9 +578,10 @@ class Watches(NoShallowCopy):
         This method is needed if the store's history discarded changes before they were dispatched
         to the watches. `first` is the sequence number of the first change that was not dispatched.
         """
+        indexes: _Indexes = {}
         for id_, watcher in self._all.items():
             if isinstance(watcher, Wait):
-                if self._is_news(watcher):
+                if self._is_news(watcher, indexes):
                     self._finish(watcher)
             else:
                 watcher.go_on_at(first)
@@ -567,11 +597,11 @@ class Watches(NoShallowCopy):
             result = self._store.query(wait.query, actor=wait.actor)
         return WaitDone(wait.id, result, wait.timed_out, wait.is_reset)
 
-    def _is_news(self, wait: Wait) -> bool:
+    def _is_news(self, wait: Wait, indexes: _Indexes) -> bool:
         """Return whether a blocking query can return without waiting.
 
         The result is True if a key that the query selects may have changed after the revision
-        `wait.index`.
+        `wait.index`. Calls for the same state of the store can share `indexes`.
         """
         tree, spec = self._store.state.tree, wait.spec
         if spec.key is not None:
@@ -580,7 +610,11 @@ class Watches(NoShallowCopy):
         directory = tree.directories.enclosing(low, high)
         if tree.index_below(directory) <= wait.index:
             return False
-        return spec.prefix == directory or tree.index_between(low, high, directory) > wait.index
+        if spec.prefix == directory:
+            return True
+        if (low, high) not in indexes:
+            indexes[low, high] = tree.index_between(low, high, directory)
+        return indexes[low, high] > wait.index
 
     def _is_denied(self, wait: Wait) -> bool:
         """Return whether the ACL token of a blocking query lacks permission to run the query.
@@ -643,12 +677,12 @@ class Watches(NoShallowCopy):
     def _add(self, watcher: Watcher) -> None:
         self._all[watcher.id] = watcher
         self._next_id = max(self._next_id, watcher.id + 1)
-        self._index.add(watcher.id, watcher, watcher.spec)
+        self._groups.add(watcher)
 
     def _remove(self, id_: int) -> None:
-        spec = self._all.pop(id_).spec
+        watcher = self._all.pop(id_)
         if self._suspended.pop(id_, None) is None:
-            self._index.remove(id_, spec)
+            self._groups.remove(watcher)
         self._ready.pop(id_, None)
         self._armed.pop(id_, None)
         self._drop_stale()
