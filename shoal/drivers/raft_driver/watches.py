@@ -2,15 +2,21 @@
 
 A batch leaves that thread only when its consumer asks for it, so `Watches` keeps its limits on a
 slow consumer.
+
+Thousands of watches are served in slices, and the loop runs the consumers of one slice before the
+next begins. Commands pass between the slices. To keep writers from outrunning the watches, a
+command that passes must first complete a share of the delivery, in proportion to its changes.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+import threading
+from collections import OrderedDict, deque
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from raft.statemachine.health import has_leader
 from shoal import timeouts
@@ -20,6 +26,13 @@ from shoal.drivers.raft_driver.status import own_problems, state_error
 
 if TYPE_CHECKING:
     from kvstore import WatchBatch, Watches, WatchSpec
+
+#: A slice ends after this many seconds, or with this many events; a batch counts as 50 more.
+_SLICE_SECONDS, _SLICE_EVENTS, _BATCH_EVENTS = 0.02, 50_000, 50
+#: The changes that may pass while each watch is served once: a quarter of a full batch.
+_PASSING_MAX: Final = 250
+#: The seconds for which the application thread waits for a loop that is blocked or has ended.
+_LOOP_WAIT: Final = 1.0
 
 
 class Watch:
@@ -72,10 +85,18 @@ class WatchHub:
         self._loop = asyncio.get_running_loop()
         self._open: set[Watch] = set()
         self._timer: asyncio.Handle | None = None
+        # The loop appends, and the application thread removes.
+        self._asked: deque[Watch] = deque()
+        # Whether a `_continue` will begin. Either thread sets it; two of them would do no harm.
+        self._is_queued = False
         # These belong to the application thread.
         self._watches = watches
         self._asking: dict[int, Watch] = {}
+        self._unpolled: OrderedDict[int, None] = OrderedDict()  # those that may have a batch
         self._due: float | None = None
+        self._sequence = 0  # the store's number of changes after the last task
+        self._passed = 0  # the changes that have passed since the watches last caught up
+        self._is_behind = False  # whether a batch had `more` since `_unpolled` was last empty
         runner.after_task = self._deliver
 
     # --- on the loop
@@ -96,7 +117,13 @@ class WatchHub:
             runner.worker.run(partial(self._cancel, watch), ignore)
 
     def ask(self, watch: Watch) -> None:
-        self.runner.worker.run(partial(self._ask, watch), ignore)
+        self._asked.append(watch)
+        if not self._is_queued:
+            self._is_queued = True
+            self._queue()
+
+    def _queue(self) -> None:
+        self.runner.worker.run(self._continue, ignore)
 
     def is_current(self) -> bool:
         """Return whether new changes reach this server, as a progress notification implies."""
@@ -127,6 +154,7 @@ class WatchHub:
 
     def _start(self, watch: Watch, spec: WatchSpec) -> None:
         watch.id = self._watches.watch(spec, self._loop.time())
+        self._sequence, _ = self._watches._headroom()  # noqa: SLF001
 
     def _cancel(self, watch: Watch) -> None:
         from kvstore import UnknownWatch  # noqa: PLC0415  # Other applications need no kvstore.
@@ -135,12 +163,7 @@ class WatchHub:
             self._asking.pop(watch.id, None)
             with suppress(UnknownWatch):
                 self._watches.cancel(watch.id)
-
-    def _ask(self, watch: Watch) -> None:
-        assert watch.id is not None
-        self._asking[watch.id] = watch
-        self._poll(watch.id)
-        self._set_timer()
+            watch.id = None
 
     def _expire(self) -> None:
         self._due = None
@@ -148,19 +171,76 @@ class WatchHub:
         self._deliver()
 
     def _deliver(self) -> None:
+        """Deliver the changes of the last task, or the share that it owes."""
+        before = self._sequence
+        self._sequence, kept = self._watches._headroom()  # noqa: SLF001
+        is_passing = bool(self._unpolled)
+        if not is_passing:
+            self._passed = self._passed if self._is_behind else 0
+            self._is_behind = False
         if self._asking:
-            for id_ in filter(self._asking.__contains__, self._watches.ready()):
-                self._poll(id_)
+            ready = filter(self._asking.__contains__, self._watches.ready())
+            self._unpolled.update(dict.fromkeys(ready))
+        if is_passing or self._passed:
+            changes = max(0, self._sequence - before)
+            self._passed += changes
+            # The allowance shrinks, so that a watch loses at most a quarter of the history.
+            allowance = max(1, min(_PASSING_MAX, (kept // 4 - self._passed) // 8))
+            owed = min(len(self._unpolled), -(-len(self._open) * changes // allowance))
+            while owed := owed - self._slice(owed):
+                self._wait_for_loop()
+        elif self._unpolled:
+            self._slice(len(self._unpolled))
+        self._schedule()
+
+    def _continue(self) -> None:
+        self._is_queued = False  # first, so that a later `ask` queues another job
+        while self._asked:
+            watch = self._asked.popleft()
+            if watch.id is not None:
+                self._asking[watch.id], self._unpolled[watch.id] = watch, None
+        self._slice(len(self._unpolled))
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._unpolled and not self._is_queued:
+            self._is_queued = True
+            self._after_consumers(self._queue)
+        if self._open:
             self._set_timer()
 
-    def _poll(self, id_: int) -> None:
+    def _slice(self, polls_max: int) -> int:
+        """Poll the first watches of `_unpolled`, and return their number."""
+        end, events = self._loop.time() + _SLICE_SECONDS, 0
+        for polls in range(1, polls_max + 1):
+            id_, _ = self._unpolled.popitem(last=False)
+            if id_ in self._asking:
+                events += self._poll(id_)
+            if events >= _SLICE_EVENTS or self._loop.time() >= end:
+                return polls
+        return polls_max
+
+    def _poll(self, id_: int) -> int:
+        """Send a watch its next batch, if any, and return what that counts towards the slice."""
         # The first poll may only skip events that the actor may not read.
         found = self._watches.poll(id_) or self._watches.poll(id_)
-        if (batch := cast("WatchBatch | None", found)) is not None:
-            watch = self._asking.pop(id_)
-            if batch.final:
-                watch.id = None
-            self.runner.mailbox.post(watch.put, batch)
+        if (batch := cast("WatchBatch | None", found)) is None:
+            return 0
+        watch = self._asking.pop(id_)
+        if batch.final:
+            watch.id = None
+        self._is_behind = self._is_behind or batch.more
+        self.runner.mailbox.post(watch.put, batch)
+        return _BATCH_EVENTS + len(batch.events)
+
+    def _after_consumers(self, callback: Callable[[], object]) -> None:
+        """Call `callback` on the loop, after the tasks that the posted batches wake."""
+        self.runner.mailbox.post(self._loop.call_soon, callback)
+
+    def _wait_for_loop(self) -> None:
+        if not self.runner.is_stopped:
+            self._after_consumers((consumed := threading.Event()).set)
+            consumed.wait(_LOOP_WAIT)
 
     def _set_timer(self) -> None:
         if (due := self._watches.next_timeout()) != self._due:
