@@ -18,20 +18,28 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
 
+from kvstore.acl.access import AclMode
+from kvstore.acl.rules import Level, Policy, Rule, Token
 from kvstore.commands import (
+    Configure,
     Count,
     DeleteRange,
     Get,
     Lock,
     Put,
+    Range,
     SessionClose,
     SessionOpen,
     SessionRenew,
+    SetPolicy,
+    SetToken,
     Tick,
 )
+from kvstore.config import Config as StoreConfig
+from kvstore.results import GetOk, RangeOk
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
-from kvstore.watches.values import WaitDone, WatchSpec
+from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 from memberlist import Config, Memberlist, Node
 from memberlist.wire.codec import encode_alive
@@ -48,9 +56,10 @@ PEER = ("10.0.0.1", 7946)
 
 
 def filled(count: int) -> Store:
+    """Return a store in which each key has a value of its own, of 64 bytes."""
     store = Store()
     for number in range(count):
-        store.apply(Put(f"app/{number // 100}/{number}", b"x" * 64))
+        assert store.apply(Put(f"app/{number // 100}/{number}", b"%064d" % number)).result
     return store
 
 
@@ -101,6 +110,85 @@ def watches(count: int) -> Job:
     return work
 
 
+def events_of(hub: Watches) -> int:
+    """Poll all watches, and return the number of their events."""
+    return sum(len(batch.events) for batch in hub.drain(0.0) if isinstance(batch, WatchBatch))
+
+
+def watchers_of_a_deletion(count: int) -> Job:
+    """Delete 1,000 keys with one command, and deliver the events to `count` watches."""
+    store = filled(1000)
+    hub = Watches(store)
+    for _ in range(count):
+        hub.watch(WatchSpec(prefix="app/", actor=UNRESTRICTED), 0.0)
+
+    def work() -> Watches:
+        hub.publish(store.apply(DeleteRange("app/")))
+        assert events_of(hub) == 1000 * count
+        return hub
+
+    return work
+
+
+def resumed_watches(count: int) -> Job:
+    """Resume `count` watches that have missed `count` changes, of which each selects one."""
+    store = Store(StoreConfig(history_changes=count))
+    for number in range(count):
+        store.apply(Put(f"hosts/{number}/job", b"x"))
+
+    def work() -> Watches:
+        hub = Watches(store)
+        for number in range(count):
+            hub.watch(WatchSpec(prefix=f"hosts/{number}/", from_revision=1), 0.0)
+        assert events_of(hub) == count
+        return hub
+
+    return work
+
+
+def guard(store: Store) -> None:
+    assert store.apply(SetToken(Token("root", management=True))).result
+    assert store.apply(Configure(StoreConfig(acl=AclMode.DENY))).result
+
+
+def tokens(count: int) -> Job:
+    """Read twice with each of `count` tokens, which add a rule to a shared policy of 500."""
+    store = filled(1)
+    shared = tuple(Rule("key", f"app/{number}/", Level.READ, prefix=True) for number in range(500))
+    store.apply(SetPolicy(Policy("hosts", shared)))
+    for number in range(count):
+        own = Rule("key", f"hosts/{number}/", Level.WRITE, prefix=True)
+        store.apply(SetToken(Token(f"host-{number}", policies=("hosts",), rules=(own,))))
+    guard(store)
+
+    def work() -> Store:
+        for number in range(2 * count):
+            result = store.query(Get("app/0/0"), actor=f"host-{number % count}")
+            assert isinstance(result, GetOk)
+            assert result.entry
+        return store
+
+    return work
+
+
+def filtered_pages(count: int) -> Job:
+    """List `count` keys in pages of 100, with a token that may not read one directory."""
+    store = filled(count)
+    rules = Rule("key", "", Level.READ, prefix=True), Rule("key", "app/5/", Level.DENY, prefix=True)
+    store.apply(SetToken(Token("mirror", rules=rules)))
+    guard(store)
+
+    def work() -> None:
+        listed, after = 0, None
+        while after or not listed:
+            page = store.query(Range("app/", limit=100, after=after), actor="mirror")
+            assert isinstance(page, RangeOk)
+            listed, after = listed + len(page.records), page.next
+        assert listed == count - 100
+
+    return work
+
+
 def blocked_queries(count: int) -> Job:
     """Start one blocking query for each of `count` keys, then write each key."""
     store = Store()
@@ -123,8 +211,8 @@ def sessions(count: int) -> Job:
     def work() -> Store:
         store = Store()
         for number in range(count):
-            store.apply(SessionOpen(f"s{number}", ttl=10_000), now=1)
-            store.apply(Put(f"key{number}", b"x", owner=f"s{number}"), now=1)
+            assert store.apply(SessionOpen(f"s{number}", ttl=10_000), now=1).result
+            assert store.apply(Put(f"key{number}", b"x", owner=f"s{number}"), now=1).result
         for number in range(count):
             store.apply(SessionRenew((f"s{number}",)), now=5000)
         while store.count(""):
@@ -138,11 +226,11 @@ def keys_of_a_session(count: int) -> Job:
     """Lock `count` keys with one session, then close the session."""
 
     def work() -> Store:
-        store = Store()
+        store = Store(StoreConfig(session_keys_max=count))
         store.apply(SessionOpen("s"))
         for number in range(count):
-            store.apply(Lock(f"key{number}", "s"))
-        store.apply(SessionClose("s"))
+            assert store.apply(Lock(f"key{number}", "s")).result
+        assert len(store.apply(SessionClose("s")).changes) == count
         return store
 
     return work
@@ -201,6 +289,10 @@ ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
     "read n keys, singly and as one range": (keys_read, 100_000),
     "write and restore a snapshot of n keys": (snapshot, 100_000),
     "watch n keys, and change each key once": (watches, 10_000),
+    "deliver a deletion of 1,000 keys to n watches": (watchers_of_a_deletion, 1000),
+    "resume n watches that missed n changes": (resumed_watches, 10_000),
+    "read twice with each of n tokens": (tokens, 10_000),
+    "list n keys in pages, with a token's deny rule": (filtered_pages, 10_000),
     "start and complete n blocking queries": (blocked_queries, 10_000),
     "run n blocking queries on one prefix": (queries_for_a_prefix, 10_000),
     "delete n keys with one command": (deleted_tree, 10_000),
