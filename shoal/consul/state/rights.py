@@ -6,9 +6,11 @@ Source: Consul agent/consul/acl.go.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Final
 
 from kvstore.acl.authorizer import Authorizer
+from kvstore.acl.compiled import CompiledPolicies
 from kvstore.acl.rules import Policy, Rule
 from kvstore.entry import Record as Row
 from kvstore.store import Store
@@ -164,14 +166,17 @@ def access_from(resolved: Record | None) -> tuple[float, Access]:
     """
     if resolved is None:
         return 0.0, EVERYTHING
-    policies = [
-        Policy(f"{place:04}", read_rules(text, legacy=is_old))
-        for place, (text, is_old) in enumerate(resolved["Texts"])
-    ]
+    policies = [_compiled(text, is_old) for text, is_old in resolved["Texts"]]
     authorizer = Authorizer(
         policies, allow=resolved["Default"] == "allow", management=resolved["Management"]
     )
     return resolved["Expires"], TokenAccess(authorizer, lists_need_right=resolved["Lists"])
+
+
+@lru_cache(_CACHE_MAX)
+def _compiled(text: str, is_old: bool) -> CompiledPolicies:
+    """Parse and compile rules once for all the tokens that have them."""
+    return CompiledPolicies([Policy("rules", read_rules(text, legacy=is_old))])
 
 
 def _holds_here(datacenters: Iterable[str] | None, here: str) -> bool:

@@ -15,7 +15,17 @@ from kvstore.entry import Record as Row
 from kvstore.store import Store
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.agent.sync import Sync
-from shoal.consul.state import catalog, health, overview, policies, queries, reader, sessions
+from shoal.consul.state import (
+    catalog,
+    health,
+    overview,
+    policies,
+    queries,
+    reader,
+    rights,
+    sessions,
+)
+from shoal.consul.state.access import Level
 from shoal.consul.state.reader import Reader
 from shoal.consul.state.reader import Row as ReaderRow
 from shoal.consul.state.tree import Record, decode
@@ -207,3 +217,20 @@ def test_an_agent_examines_only_changed_services() -> None:
         costs.append(calls)
 
     assert 0 < costs[1] <= 11 * costs[0]
+
+
+def test_tokens_share_the_parsing_of_a_policy(monkeypatch) -> None:
+    parsed, read_rules = [], rights.read_rules
+    monkeypatch.setattr(
+        rights, "read_rules", lambda text, legacy: parsed.append(text) or read_rules(text)
+    )
+    rights._compiled.cache_clear()
+    shared = 'key_prefix "" { policy = "read" }'
+    settings = {"Expires": 0, "Management": False, "Default": "deny", "Lists": False}
+
+    for host in "abc":
+        own = f'key "{host}" {{ policy = "write" }}'
+        _, access = rights.access_from(settings | {"Texts": [[shared, False], [own, False]]})
+        assert [key for key in "abc" if access.allows("key", key, Level.WRITE)] == [host]
+
+    assert parsed.count(shared) == 1
