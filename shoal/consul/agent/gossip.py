@@ -135,10 +135,7 @@ class CatalogKeeper:
         """Write a node's entry if it is out of date. Return False if there is no leader."""
         try:
             if name in self._lost:
-                node = find_node(self._state, name)
-                if node and self._health(name) and not self._is_alive(node):
-                    LOGGER.info("deregistering %s, which is no longer a member", name)
-                    await self._link.write(self._token(), members.gone, name)
+                await self._remove(name)
             if (peer := self._member(name)) is not None:
                 await self._update(peer)
         except ConsulError as error:
@@ -151,6 +148,20 @@ class CatalogKeeper:
         self._lost.discard(name)
         self._in_doubt.discard(name)
         return True
+
+    async def _remove(self, name: str) -> None:
+        """Deregister a lost agent, or give its entry to a live member that has its name."""
+        known, peer = find_node(self._state, name), self._member(name)
+        if known is None or not self._health(name) or self._is_alive(known):
+            return
+        if peer is not None and peer.status is Status.ALIVE:
+            # The agent has lost its data directory, and keeps its sessions as after any restart.
+            # The catalog reserves a name for its ID, so the old ID goes first.
+            node, service = catalog_entry(peer, self._datacenter)
+            await self._link.write(self._token(), members.alive, node | {"ID": ""}, service)
+        else:
+            LOGGER.info("deregistering %s, which is no longer a member", name)
+            await self._link.write(self._token(), members.gone, name)
 
     async def _update(self, peer: Peer) -> None:
         known, health = find_node(self._state, peer.name), self._health(peer.name)

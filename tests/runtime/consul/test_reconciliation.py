@@ -253,14 +253,15 @@ def test_an_agent_that_returns_at_the_last_moment_keeps_its_session(run):
     run(test)
 
 
-def test_a_new_agent_takes_over_the_name_of_a_missing_one(run):
+def test_an_agent_with_a_new_id_takes_over_its_entry_and_keeps_its_session(run):
     async def test(leader):
         leader.add_agent("c1", "of-the-old-host")
         await leader.announce("c1")
 
         assert await leader.compare() == []
-        assert await leader.compare(PATIENCE) == [(members.gone, "c1"), (members.alive, "c1")]
-        assert leader.holds() == (0, 0)
+        assert await leader.compare(PATIENCE) == [(members.alive, "c1")] * 2
+        assert leader.state.read(catalog.node, "c1").value[0]["ID"] == "id-c1"
+        assert leader.holds() == (1, 1)
 
     run(test)
 
