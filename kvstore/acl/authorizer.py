@@ -28,7 +28,7 @@ from kvstore.keys import prefix_end
 _DENY, _READ, _WRITE = Level.DENY, Level.READ, Level.WRITE
 #: Maximum number of keys whose access level an authorizer caches, and maximum length of a cached
 #: key. A full cache is cleared. Clients choose the keys, so these limits bound memory use to about
-#: a megabyte.
+#: two megabytes.
 _MEMO_SIZE: Final = 4096
 _MEMO_LENGTH: Final = 128
 #: Finding the end of a run of readable keys costs about as much as testing this many cached keys.
@@ -106,7 +106,7 @@ class Authorizer:
     key write on 'a/bc' is denied by key_prefix "a/" { policy = "read" } of 'web'
     """
 
-    __slots__ = ("_default", "_keys", "_levels", "_parts", "_rules", "management")
+    __slots__ = ("_default", "_keys", "_levels", "_parts", "_rules", "_runs", "management")
 
     def __init__(
         self,
@@ -129,6 +129,7 @@ class Authorizer:
         self._keys = CombinedRules(self._parts, "key")
         self._rules = {"key": self._keys}
         self._levels: dict[str, int] = {}
+        self._runs: dict[str, tuple[bool, str | None]] = {}
 
     def allows_key(self, key: str, level: int) -> bool:
         """Return whether the access level `level`, or a higher level, is granted on a key.
@@ -164,7 +165,7 @@ class Authorizer:
             low = seek(following)
             if low is None or (end is not None and low >= end):
                 break
-            is_readable, following = self._keys.run_from(low, self._default)
+            is_readable, following = self._run_from(low)
             if is_readable:
                 high = end if following is None or (end and end < following) else following
                 found.append((found.pop()[0] if was_readable else low, high))
@@ -182,26 +183,21 @@ class Authorizer:
 
     def filter_keys(self, keys: Iterable[str], level: int = _READ) -> list[str]:
         """Return the keys on which the access level `level` is granted, in their original order."""
-        keys = list(keys)
-        allowed: set[str] = set()
-        rest = keys
-        if level == _READ and len(keys) >= _RUN_COST:
-            # Neighbouring keys usually have the same rule. Give up if the runs are short.
-            ordered, at = sorted(keys), 0
-            for _ in range(len(keys) // _RUN_COST):
-                is_readable, end = self._keys.run_from(ordered[at], self._default)
-                first, at = at, len(keys) if end is None else bisect_left(ordered, end)
-                if at - first == len(keys):
-                    return keys if is_readable else []
-                if is_readable:
-                    allowed.update(ordered[first:at])
-                if at == len(keys):
-                    break
-            rest = ordered[at:]
-        allows = self.allows_key
-        for key in rest:
-            if allows(key, level):
-                allowed.add(key)
+        keys, allows = list(keys), self.allows_key
+        if level != _READ or len(keys) < _RUN_COST:
+            return [key for key in keys if allows(key, level)]
+        # Neighbouring keys usually have the same rule. Give up if the runs are short.
+        ordered, at, allowed = sorted(keys), 0, set[str]()
+        for _ in range(len(keys) // _RUN_COST):
+            is_readable, end = self._run_from(ordered[at])
+            first, at = at, len(keys) if end is None else bisect_left(ordered, end)
+            if at - first == len(keys):
+                return keys if is_readable else []
+            if is_readable:
+                allowed.update(ordered[first:at])
+            if at == len(keys):
+                break
+        allowed.update([key for key in ordered[at:] if allows(key, level)])
         return list(filter(allowed.__contains__, keys))
 
     def decide(self, resource: str, label: str, level: Level) -> Decision:
@@ -244,6 +240,16 @@ class Authorizer:
         See `decide_range` for the rules.
         """
         return self.decide_range(prefix, prefix_end(prefix), level)
+
+    def _run_from(self, key: str) -> tuple[bool, str | None]:
+        run = self._runs.get(key)
+        if run is None:
+            run = self._keys.run_from(key, self._default)
+            if len(key) <= _MEMO_LENGTH:
+                if len(self._runs) >= _MEMO_SIZE:
+                    self._runs.clear()
+                self._runs[key] = run
+        return run
 
     def _find(self, resource: str, label: str) -> Grant | None:
         rules = self._rules.get(resource)

@@ -5,12 +5,16 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import starmap
+from typing import Final
 
 from kvstore.acl.authorizer import Authorizer
 from kvstore.applying.fields import Bounds
 from kvstore.keys import HIDDEN, VISIBLE, first_of
 from kvstore.state.ordered import OrderedKeys
 from kvstore.state.past_keys import PastKeys
+
+#: Reading this many keys costs little more than reading one, and saves searches among short runs.
+_AHEAD: Final = 16
 
 
 class ReadableKeys:
@@ -23,9 +27,12 @@ class ReadableKeys:
     def __init__(
         self, keys: OrderedKeys | PastKeys, low: str, high: str | None, authorizer: Authorizer
     ) -> None:
+        ahead: list[str] = []
+
         def seek(start: str) -> str | None:
-            found = keys.between(start, high, 1)
-            return found[0] if found else None
+            if not ahead or ahead[-1] < start:
+                ahead[:] = keys.between(start, high, _AHEAD)
+            return ahead[bisect_left(ahead, start)] if ahead else None
 
         self._keys, self._bounds = keys, (low, high)
         self._parts = authorizer.reach(max(low, VISIBLE), high, seek)

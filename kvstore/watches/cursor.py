@@ -18,7 +18,7 @@ import attrs
 from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change
 from kvstore.state.history import History
 from kvstore.watches.events import SharedEvents
-from kvstore.watches.search import SEARCH_COST, HistorySearch
+from kvstore.watches.search import HistorySearch
 from kvstore.watches.values import BOTH, WatchBatch, WatchSpec
 
 #: One poll searches the history until that has cost as much as scanning this many changes.
@@ -218,15 +218,17 @@ class WatchCursor:
         """
         place, bounds, budget = self.place, self.spec.bounds, SCAN
         assert place is not None
-        # The steps double, so that little is read in vain, whether few or many changes match.
-        step = wanted = max(SEARCH_COST, self.spec.pending_max - len(self.pending) + 1)
+        # The change after the last one that fits tells where to continue.
+        find, wanted = (
+            self.shared.search.find,
+            max(0, self.spec.pending_max - len(self.pending)) + 1,
+        )
         while place < end and budget > 0:
-            found, place, cost = self.shared.search.find(
-                history, bounds, range(place, end), wanted=wanted, scan_max=min(step, budget)
-            )
+            found, place, cost = find(history, bounds, (place, end), wanted, budget)
             if found and self._queue(found, history.each_at(found)) is False:
                 return
-            budget, step = budget - cost, 2 * step
+            budget -= cost
+            wanted += len(found)  # The watch filters or coalesces changes, so take larger steps.
         if place < end:
             self._go_to(place, history.at(place)[REVISION])
         else:

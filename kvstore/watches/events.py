@@ -2,48 +2,41 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypeAlias
 
-from kvstore.change import Change, Event, make_event
+from kvstore.change import REVISION, Change, Event, make_event
 from kvstore.watches.values import WatchSpec
 
 #: Maximum number of cached events for one combination of options. A full cache is cleared.
 EVENTS_MAX: Final = 16_384
 
 
-class _Cache:
-    """The events for one combination of `WatchSpec.previous` and `WatchSpec.keys_only`."""
-
-    __slots__ = ("by_change", "changes", "events")
-
-    def __init__(self) -> None:
-        self.by_change: dict[Change, Event] = {}
-        # The last batch.
-        self.changes: list[Change] = []
-        self.events: tuple[Event, ...] = ()
+#: `WatchSpec.previous` and `WatchSpec.keys_only`.
+_Options: TypeAlias = tuple[bool, bool]
 
 
 class SharedEvents:
     """A cache of events, which are immutable. It refers to old values, so clear it regularly."""
 
     def __init__(self) -> None:
-        self._caches: dict[tuple[bool, bool], _Cache] = {}
+        self._known: dict[_Options, dict[Change, Event]] = {}
+        self._last_batch: dict[_Options, tuple[list[Change], tuple[Event, ...]]] = {}
 
     def clear(self) -> None:
-        self._caches.clear()
+        self._known.clear()
+        self._last_batch.clear()
 
     def of(self, changes: list[Change], spec: WatchSpec) -> tuple[Event, ...]:
         """Return the events of `changes`, which the caller must not modify afterwards."""
         previous, keys_only = options = spec.previous, spec.keys_only
-        cache = self._caches.get(options)
-        if cache is None:
-            # A single watch is not worth hashing its changes.
-            cache = self._caches[options] = _Cache()
+        last = self._last_batch.get(options)
+        if last is not None and changes == last[0]:
+            return last[1]
+        if last is None or len(changes) == 1 or changes[0][REVISION] > last[0][-1][REVISION]:
+            # Hashing would be wasted on a single watch, whose batches follow each other.
             events = [make_event(each, previous=previous, keys_only=keys_only) for each in changes]
-        elif changes == cache.changes:
-            return cache.events
         else:
-            known, events = cache.by_change, []
+            known, events = self._known.setdefault(options, {}), []
             if len(known) >= EVENTS_MAX:
                 known.clear()
             for change in changes:
@@ -52,5 +45,5 @@ class SharedEvents:
                     event = make_event(change, previous=previous, keys_only=keys_only)
                     known[change] = event
                 events.append(event)
-        cache.changes, cache.events = changes, tuple(events)
-        return cache.events
+        last = self._last_batch[options] = changes, tuple(events)
+        return last[1]

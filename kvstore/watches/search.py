@@ -45,45 +45,45 @@ class HistorySearch:
 
     def __init__(self) -> None:
         self._blocks: dict[int, _Block] = {}  # by their first sequence numbers
+        self._freed = 0  # no block begins before this
 
     def clear(self) -> None:
-        self._blocks.clear()
+        self._blocks, self._freed = {}, 0
 
     def forget_freed(self, history: History) -> None:
-        for first in [first for first in self._blocks if first + BLOCK <= history.freed]:
-            del self._blocks[first]
+        if history.freed >= self._freed + BLOCK:
+            self._freed = freed = history.freed - history.freed % BLOCK
+            self._blocks = {first: it for first, it in self._blocks.items() if first >= freed}
 
     def find(
         self,
         history: History,
         bounds: tuple[str, str | None],
-        span: range,
-        *,
+        span: tuple[int, int],
         wanted: int,
         scan_max: int,
     ) -> tuple[list[int], int, int]:
-        """Search the beginning of `span`, a range of sequence numbers, for the keys in `bounds`.
+        """Search the beginning of `span` for the keys in `bounds`.
 
         Args:
             history: The history, which must not have freed any change of `span`.
             bounds: The first key, and the exclusive end or None.
-            span: Its end must not exceed that of a later call.
-            wanted: About how many changes the caller can use.
+            span: The first sequence number, and the exclusive end, which never decreases.
+            wanted: The number of changes after which a scan stops.
             scan_max: The maximum number of changes to scan.
 
         Returns:
             The sequence numbers that were found, in order; the one at which to continue; and the
             cost, in scanned changes.
         """
-        (low, high), start = bounds, span.start
+        (low, high), (start, end) = bounds, span
         first = start - start % BLOCK
-        end = min(span.stop, first + BLOCK)
-        stop, cost = min(end, start + scan_max), 0
+        end = min(end, first + BLOCK)
+        block, cost = None, 0
         if end - start > SEARCH_COST:
             block = self._blocks.get(first) or self._blocks.setdefault(first, _Block())
-            first = max(first, history.freed)
             if start >= block.end and block.scanned >= SORT_COST * (end - first):
-                block.sort(history, first, end)
+                block.sort(history, max(first, history.freed), end)
                 cost = SORT_COST * (end - first)
             if start < block.end:
                 left = bisect_left(block.keys, low)
@@ -94,11 +94,15 @@ class HistorySearch:
                     found = sorted(block.sequences[left:right])
                     del found[: bisect_left(found, start)]
                     return found, block.end, cost + SEARCH_COST + count
-            else:
-                block.scanned += stop - start
-        found = [
-            sequence
-            for sequence, change in enumerate(history.between(start, stop), start)
-            if low <= change[CHANGED_KEY] and (high is None or change[CHANGED_KEY] < high)
-        ]
+        found, stop = [], min(end, start + scan_max)
+        changes, base = history.changes, history.base
+        for sequence in range(start, stop):
+            key = changes[sequence - base][CHANGED_KEY]  # type: ignore[index]  # not freed
+            if low <= key and (high is None or key < high):
+                found.append(sequence)
+                if len(found) == wanted:
+                    stop = sequence + 1
+                    break
+        if block is not None and start >= block.end:
+            block.scanned += stop - start
         return found, stop, cost + stop - start

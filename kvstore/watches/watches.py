@@ -529,12 +529,15 @@ class Watches(NoShallowCopy):
             self._reused = directories.reused
             self._groups.index.forget()
             distribute = self._distribute_by_name
-        for at in range(0, len(changes) if self._all else 0, _PART):
-            if at:
-                self._suspend()
-            distribute(changes[at : at + _PART], first + at)
-            if self._groups.notified:
+        if len(changes) <= _PART and self._all:
+            distribute(changes, first)
+        elif self._all:
+            for at in range(0, len(changes), _PART):
                 self._groups.flush()
+                self._suspend()
+                distribute(changes[at : at + _PART], first + at)
+        if self._groups.notified:
+            self._groups.flush()
 
     def _distribute_by_name(self, changes: list[Change], sequence: int) -> None:
         ready = self._ready

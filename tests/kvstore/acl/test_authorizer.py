@@ -317,6 +317,8 @@ def test_the_decision_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
     assert granted == [True, False, True, False, True, False, True]
     assert len(acl._levels) <= 3
+    assert [bool(acl.reach(key, "b")) for key in ["a", "ab", "ac", "ad"]] == [True] * 4
+    assert len(acl._runs) <= 3
 
 
 def test_long_keys_are_not_remembered() -> None:
@@ -324,7 +326,9 @@ def test_long_keys_are_not_remembered() -> None:
 
     assert acl.allows_key("a" * 1000, READ)
     assert acl.allows_key("b" * 1000, READ) is False
+    assert acl.reach("a" * 1000, None) == [("a" * 1000, "b")]
     assert acl._levels == {}
+    assert list(acl._runs) == ["b"]
 
 
 # --- against the rules in the manual

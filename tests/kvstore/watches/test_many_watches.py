@@ -142,7 +142,6 @@ def test_blocking_queries_share_the_search_after_a_snapshot():
 def test_many_watches_report_what_the_history_has(seed, monkeypatch):
     for name, value in ("BLOCK", 16), ("SORT_COST", 1), ("SEARCH_COST", 2):
         monkeypatch.setattr(search, name, value)
-    monkeypatch.setattr("kvstore.watches.cursor.SEARCH_COST", 2)
     monkeypatch.setattr("kvstore.watches.cursor.SCAN", 24)
     monkeypatch.setattr(watches, "_PART", 3)
     rng, rig, open_ = Random(seed), Rig(), {}
