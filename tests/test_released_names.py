@@ -23,6 +23,9 @@ MOVED = {
     "examples.replicated.machine": "shoal.node.state.replicated_store",
     "examples.serf.agent": "shoal.serf.agent",
     "shoal.drivers.many_groups": "shoal.compat.many_groups",
+    "shoal.node.wire.authority": "shoal.net.authority",
+    "shoal.node.wire.certificates": "shoal.net.certificates",
+    "shoal.node.wire.tls": "shoal.net.tls",
 }
 
 

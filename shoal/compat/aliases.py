@@ -46,6 +46,10 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.node.replica": "shoal.node.state.replica",
     "shoal.node.replicated_store": "shoal.node.state.replicated_store",
     "shoal.node.snapshots": "shoal.node.state.snapshots",
+    **{
+        f"shoal.node.wire.{name}": f"shoal.net.{name}"
+        for name in ("authority", "certificates", "tls")
+    },
     "shoal.serf.values": ("shoal.parsing.values", "shoal.parsing.text"),
     "shoal.text": ("shoal.parsing.text", "shoal.net.addresses"),
 }
