@@ -19,6 +19,8 @@ _SIZE_MIN: Final = 4096
 #: The limit of the window, and so of the event loop's buffer.
 SIZE_MAX: Final = 16 << 20
 _PINGS_PER_WINDOW: Final = 4
+#: The round trip is the shortest of this many, because a full link gives no chance to correct it.
+_SAMPLES: Final = 4
 
 # These durations are in election timeouts.
 _DELAY: Final = 0.2
@@ -39,6 +41,7 @@ class Window:
         self.step = self.until_ping = _SIZE_MIN // _PINGS_PER_WINDOW
         self._unit = election_timeout
         self._round_trip = 0.0
+        self._round_trips: deque[float] = deque(maxlen=_SAMPLES)
         # For each unanswered ping: its time, the bytes since the previous one, and all in flight.
         self._pings: deque[tuple[float, int, int]] = deque()
         # For each pong within the horizon: its time, and the bytes that it adds to the window.
@@ -66,7 +69,8 @@ class Window:
         sent_at, size, ahead = self._pings.popleft()
         in_flight, since_ping, duration = self.in_flight - size, self.since_ping, now - sent_at
         if ahead <= _SIZE_MIN or duration < self._round_trip:
-            self._round_trip = min(duration, _ROUND_TRIP_MAX * self._unit)
+            self._round_trips.append(duration)
+            self._round_trip = min(*self._round_trips, _ROUND_TRIP_MAX * self._unit)
         horizon = self._round_trip + _DELAY * self._unit
         if duration > horizon:  # Only a part of these bytes has passed within the horizon.
             size = int(size * horizon / duration)

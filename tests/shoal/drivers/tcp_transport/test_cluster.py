@@ -1,0 +1,234 @@
+"""Clusters on `TcpTransport`: large commands, slow links, faults and a day's operations."""
+
+import asyncio
+import socket
+import time
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+
+import pytest
+
+import shoal.testing
+from raft import Config
+from raft.statemachine import MemoryStorage, Settings
+from shoal.disk import LogDirectory
+from shoal.drivers import GossipDiscovery, GroupsDriver, RaftDriver, RequestError, TcpTransport
+from tests.support.call_transports import Blob, checksum, noise
+from tests.support.raft_drivers import NAMES, Disk, Total, value, virtual
+from tests.support.tcp_transports import (
+    HOST,
+    KEY,
+    OTHER_KEY,
+    PLAINTEXT,
+    Cluster,
+    keyed,
+    until,
+    warnings,
+)
+
+pytestmark = pytest.mark.slow
+
+
+def size(blob):
+    return len(blob.data)
+
+
+@virtual
+async def test_a_command_of_17_mib_passes_if_the_config_allows_it(cluster):
+    async with Cluster() as servers:
+        _, follower, other = await servers.form(config=Config(payload_size_max=32 << 20))
+        command = noise(17 << 20)
+
+        assert await follower.submit(command) == checksum(command)
+        assert await other.read(size) == len(command)
+
+
+@pytest.mark.parametrize(
+    ("rate", "delay", "length"),
+    [(250e3, 0.005, 512 << 10), (125e3, 0.05, 512 << 10), (32e3, 0.02, 1 << 17)],
+)
+@virtual
+async def test_a_large_command_on_a_slow_link_causes_no_election(cluster, rate, delay, length):
+    async with Cluster(rate=rate, delay=delay) as servers:
+        leader, follower, _ = await servers.form()
+        term, command, start = leader.status().term, noise(length), time.monotonic()
+
+        assert await leader.submit(command) == checksum(command)
+        assert time.monotonic() - start < 1.35 * 2 * length / rate  # Both copies share the uplink.
+        assert await follower.submit(command) == checksum(command)
+        assert {each.status().term for each in servers.servers.values()} == {term}
+
+
+@virtual
+async def test_a_long_link_is_filled_within_a_few_round_trips(cluster):
+    async with Cluster(lambda: PLAINTEXT, delay=0.05) as servers:
+        leader, *_ = await servers.form()
+        start = time.monotonic()
+        await leader.submit(noise(4 << 20))
+
+        assert time.monotonic() - start < 1.5
+
+
+@virtual
+async def test_a_peer_that_was_frozen_during_40_mib_of_writes_catches_up(cluster):
+    async with Cluster(lambda: PLAINTEXT, delay=0.0001) as servers:
+        leader, follower, _ = await servers.form(settings=Settings(snapshot_bytes=1 << 30))
+        servers.frozen.add(follower.name)
+        for _ in range(40):
+            await leader.submit(noise(1 << 20))
+            await asyncio.sleep(0.2)
+        servers.frozen.clear()
+        index = leader.status().applied_index
+
+        assert await until(lambda: follower.status().applied_index >= index) < 0.5
+
+
+@virtual
+async def test_a_leader_that_stops_hands_over_without_an_election_timeout(cluster):
+    async with Cluster(delay=0.01) as servers:
+        leader, follower, _ = await servers.form()
+        start = time.monotonic()
+        await servers.stop(leader.name)
+        await follower.submit(b"x")
+
+        assert time.monotonic() - start < 0.5
+
+
+@virtual
+async def test_a_server_is_added_and_removed_by_updating_the_addresses(cluster):
+    async with Cluster() as servers:
+        leader, follower, _ = await servers.form()
+        await leader.submit(noise(100_000))
+        servers.addresses["d"] = (HOST, 7004)
+        added = await servers.start("d", initial=())
+        await leader.add_server("d")
+        await added.ready()
+        assert await added.read(size) == 100_000
+
+        await leader.remove_server(follower.name)
+        del servers.addresses[follower.name]
+        await asyncio.sleep(1.1)
+
+        assert repr(follower.name) not in repr(servers.transports[leader.name])
+        assert await added.submit(b"x") == checksum(b"x")
+
+
+@virtual
+async def test_gossip_discovery_supplies_the_addresses(cluster):
+    async def start(name, number):
+        def on_members(members):
+            addresses.update({it.name: (it.address[0], int(it.tags["port"])) for it in members})
+
+        addresses, security = {}, keyed()
+        transport = TcpTransport(addresses, listen=(HOST, 7000 + number), **security)
+        gossip = GossipDiscovery(
+            (HOST, 7940 + number),
+            [(HOST, 7940)],
+            tags={"port": str(7000 + number)},
+            on_members=on_members,
+            **security,
+        )
+        server = RaftDriver(
+            Total(), name, Disk(), send=transport.send, expect=3, announce=gossip.announce
+        )
+        for context in transport.run(server), gossip.run(server), server:
+            await stack.enter_async_context(context)
+        return server
+
+    async with AsyncExitStack() as stack, asyncio.timeout(60):
+        servers = [await start(name, number) for number, name in enumerate("abcd")]
+        for server in servers:
+            await server.ready()
+            await server.submit(b"1")
+
+        assert await servers[0].read(value) == 4
+
+
+async def restart_under_load(servers, steps):
+    """Restart each server with each of `steps`, and check that the others keep serving."""
+    await servers.form()
+    for servers.security in steps:
+        for name in NAMES:
+            await servers.stop(name)
+            await asyncio.wait_for((await servers.start(name)).ready(), 3)
+            for server in servers.servers.values():
+                await asyncio.wait_for(server.submit(b"x"), 1)
+    assert await servers.servers["a"].read(size) == 9 * len(steps)
+
+
+@virtual
+async def test_three_rolling_restarts_replace_the_key(cluster, caplog):
+    rings = (KEY, OTHER_KEY), (OTHER_KEY, KEY), (OTHER_KEY,)
+    async with Cluster() as servers:
+        await restart_under_load(servers, [partial(keyed, *ring) for ring in rings])
+
+    assert "TLS" not in caplog.text
+
+
+@virtual
+async def test_three_rolling_restarts_replace_the_ca(cluster, caplog, files):
+    async with Cluster(lambda: {"tls": files["good"]}) as servers:
+        await restart_under_load(servers, [partial(dict, tls=each) for each in files["rotation"]])
+
+    assert "TLS" not in caplog.text
+
+
+@virtual
+async def test_another_cluster_at_a_reused_address_is_refused(cluster, caplog):
+    async with Cluster() as servers:
+        leader, follower, _ = await servers.form()
+        await leader.submit(b"x")
+        await servers.stop(follower.name)
+        servers.security, servers.disks = lambda: keyed(OTHER_KEY), {}
+        namesake = await servers.start(follower.name)
+        await asyncio.sleep(5)
+
+        assert namesake.leader is None
+        assert "lost entries" not in caplog.text
+        assert any("TLS failed" in each for each in warnings(caplog, leader.name))
+
+
+@virtual
+async def test_a_large_command_of_one_group_causes_no_election_in_any(cluster):
+    class Hosts(Cluster):
+        def driver(self, name, send):
+            settings = Settings(request_timeout=60)
+            return GroupsDriver(
+                lambda _: Blob(), name, MemoryStorage(), send=send, settings=settings
+            )
+
+    def terms():
+        return {name: group.term for name, group in b.status().groups.items()}
+
+    async with Hosts(rate=250e3, delay=0.02) as hosts:
+        a, b, _ = [await hosts.start(name) for name in NAMES]
+        for group in "large", "busy", "idle":
+            await a.create(group, NAMES)
+            await b.submit(group, b"")
+        before, command = terms(), noise(512 << 10)
+        large = asyncio.create_task(b.submit("large", command))
+        while not large.done():
+            await a.submit("busy", b"x")
+
+        assert await large == checksum(command)
+        assert terms() == before
+
+
+async def counter():
+    name = socket.gethostname()
+    hosts = {each: (each, 7000) for each in ("n1", "n2", "n3")}
+    transport = TcpTransport(hosts, **keyed())
+    server = RaftDriver(Total(), name, LogDirectory("log"), send=transport.send, initial=[*hosts])
+    async with transport.run(server), server:
+        while True:
+            with suppress(RequestError):
+                print("total", int(await server.submit(b"1")))
+            await asyncio.sleep(1)
+
+
+@shoal.testing.faults(servers=3, seeds=1, without=["disk"])
+async def test_a_service_runs_under_the_simulators_faults(cluster):
+    await cluster.run(counter, virtual_minutes=1)
+    totals = cluster.found(r"total (\d+)")
+
+    assert len(totals) == len(set(totals)) > 30
