@@ -2,17 +2,20 @@
 
 Each server opens one connection to each peer, and only sends on it. Raft repeats lost messages, so
 the transport drops them instead of waiting or buffering without limit.
+
+This shows how to wire a transport of your own. `shoal.drivers.TcpTransport` is a complete one,
+which also handles slow links, slow DNS, proxies, wrong addresses and strangers' connections.
 """
 
 import asyncio
 import logging
 import socket
 from collections.abc import Callable
-from ssl import SSLContext
+from ssl import CERT_REQUIRED, SSLContext
 from typing import Any, Self
 
 Address = tuple[str, int]
-MESSAGE_MAX = 16 << 20  # above `raft.Config.payload_size_max`
+MESSAGE_MAX = 64 << 20  # the most that `raft.codec` decodes
 BUFFER_MAX = 32 << 20
 # Without these, TCP needs 15 minutes to notice a dead host, and an idle connection never does.
 TCP_OPTIONS = {"TCP_USER_TIMEOUT": 3000, "TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1}
@@ -25,12 +28,14 @@ class Transport:
     def __init__(
         self, address: Address, server_tls: SSLContext | None, tls: SSLContext | None
     ) -> None:
+        if server_tls and server_tls.verify_mode != CERT_REQUIRED:  # Raft trusts every message.
+            raise ValueError("server_tls must have verify_mode=ssl.CERT_REQUIRED")
         self.addresses: dict[str, Address] = {}
         self.on_message: Callable[[bytes], object] = lambda _: None
         self.connections: set[Connection] = set()
         self._address, self._server_tls, self._tls = address, server_tls, tls
         self._links: dict[Address, Connection] = {}
-        self._errors: dict[Address, str] = {}
+        self._errors: dict[Address | str, str] = {}
 
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
@@ -45,7 +50,9 @@ class Transport:
             connection.abort()
 
     def send(self, name: str, data: bytes) -> None:
-        if (address := self.addresses.get(name)) and self._server.is_serving():
+        if not isinstance(address := self.addresses.get(name), tuple):
+            self._warn(name, f"its address is {address!r}, not (host, port)")
+        elif self._server.is_serving():
             link = self._links.get(address)
             if link is None or link.is_closed:
                 link = self._links[address] = Connection(self)
@@ -58,11 +65,14 @@ class Transport:
                 await self._loop.create_connection(lambda: link, *address, ssl=self._tls)
             self._errors.pop(address, None)
         except OSError as error:
-            if self._errors.get(address) != repr(error):
-                self._errors[address] = repr(error)
-                log.warning("cannot connect to %s:%d: %r", *address, error)
+            self._warn(address, repr(error))
             await asyncio.sleep(0.05)  # before the next attempt
             link.abort()
+
+    def _warn(self, peer: Address | str, cause: str) -> None:
+        if self._errors.get(peer) != cause:
+            self._errors[peer] = cause
+            log.warning("cannot connect to %s: %s", peer, cause)
 
 
 class Connection(asyncio.Protocol):
@@ -101,7 +111,7 @@ class Connection(asyncio.Protocol):
         while len(received) >= 4:
             end = 4 + int.from_bytes(received[:4])
             if end > MESSAGE_MAX:
-                log.warning("closing a connection: a message has %d bytes", end)
+                log.warning("closing a connection: %a is TLS or another protocol", received[:4])
                 self.abort()
             if self.is_closed or len(received) < end:
                 return
