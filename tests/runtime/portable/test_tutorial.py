@@ -150,4 +150,5 @@ def test_the_property_test_gives_the_right_verdict(
 
     done = run([sys.executable, "-m", "pytest", "-x", "--hypothesis-seed=1"], tmp_path)
 
-    assert ("2 passed" if is_correct else "InvariantBroken") in done.stdout, done.stdout
+    assert done.returncode == (0 if is_correct else 1), done.stdout
+    assert (" passed" if is_correct else "InvariantBroken") in done.stdout, done.stdout
