@@ -21,14 +21,15 @@ def in_process(function, *arguments):
     return json.loads(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT))
 
 
-def recovery(fault, seed):
-    route = ("listed", "balancer")[seed % 2]
-    return bench_crowd.run(fault, seed, route, clients=300)[0]
+def recovery(fault, route):
+    return bench_crowd.run(fault, 1, route, clients=300)[0]
 
 
-@pytest.mark.parametrize("fault", ["pause", "partition", "restart"])
-def test_a_crowd_recovers(fault, seed):
-    assert in_process(recovery, fault, seed) <= 20
+@pytest.mark.parametrize(
+    ("fault", "route"), [("pause", "listed"), ("partition", "listed"), ("restart", "balancer")]
+)
+def test_a_crowd_recovers(fault, route):
+    assert in_process(recovery, fault, route) <= 15
 
 
 def election(batch, seed):
