@@ -220,8 +220,8 @@ def test_1_5_obeys_the_limit_in_its_snapshot_or_checkpoint_and_can_lead(applicat
 
 
 def test_a_checkpoint_keeps_the_limit_without_the_log():
-    cluster = Cluster(PLAIN, application=Durable)
-    cluster.deploy(LARGE, "a")
+    cluster = Cluster(LARGE, LARGE, PLAIN, application=Durable)
+    cluster.deploy(LARGE, "c")
     cluster.register(3)
 
     applier = raft.statemachine.Applier(Durable(cluster.databases["a"]))
