@@ -65,7 +65,7 @@ from kvstore.config import Config
 from kvstore.entry import DIRECTORY, MOD_REVISION, SEQUENCE
 from kvstore.errors import CompactedRevision, FutureRevision
 from kvstore.keys import HIDDEN
-from kvstore.state.digest import EntriesDigest, change_hash, rows_hash
+from kvstore.state.digest import EntriesDigest, changes_hash, rows_hash
 from kvstore.state.directories import directory_of
 from kvstore.state.state import State
 from kvstore.state.tables import Table
@@ -240,7 +240,7 @@ class View:
             later = range(self._end, history.sequence)
             yield digest.value(self._tree)
             for sequences in _cut(later):
-                yield -sum(change_hash(history.at(sequence)) for sequence in sequences)
+                yield -changes_hash([history.at(sequence) for sequence in sequences])
             return
         value = 0
         for rows in self._entries():

@@ -46,7 +46,7 @@ from kvstore.state.deadlines import Deadlines
 from kvstore.state.digest import (
     LEFT_OUT,
     EntriesDigest,
-    change_hash,
+    changes_hash,
     header_hash,
     rows_hash,
     total,
@@ -462,7 +462,7 @@ class Continuation(_Import):
             raise ImportRefused("changes are missing")
         complete(self._small.checking(self._end, *self._dependencies()))
         if digest is not None and digest != total(
-            self._hash, self._entries.value(base.tree), *map(change_hash, self._changes)
+            self._hash, self._entries.value(base.tree), changes_hash(self._changes)
         ):
             raise ImportRefused(
                 "the digest does not match: the incremental snapshot comes from a store with a "

@@ -12,8 +12,9 @@ includes the header fields that specify how much history is retained.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
+from operator import itemgetter
 from typing import Any, Final
 
 import attrs
@@ -97,9 +98,9 @@ class EntriesDigest:
         self._drop_if_wasteful(tree)
         known, end = self._known, history.sequence
         if known is None or known[1] < history.freed:
-            value = rows_hash("entries", (each[:DIRECTORY] for each in tree.records.values()))
+            value = _records_hash(tree.records.values())
         else:
-            value = known[0] + sum(map(change_hash, history.between(known[1], end)))
+            value = known[0] + changes_hash(history.between(known[1], end))
         self.start(value, end)
         return value & _MASK
 
@@ -126,21 +127,22 @@ class EntriesDigest:
         known, end = self._known, first + len(changes)
         if known is not None and first <= known[1] < end:
             value, sequence = known
-            self._known = total(value, *map(change_hash, changes[sequence - first :])), end
+            self._known = total(value, changes_hash(changes[sequence - first :])), end
 
     def _drop_if_wasteful(self, tree: Tree) -> None:
         if 2 * (tree.history.sequence - self._last_used) > len(tree.records):  # two hashes each
             self._known = None
 
 
-def change_hash(change: Change) -> int:
-    """Return the hash of a key's record after `change`, minus the hash before `change`.
+def changes_hash(changes: Sequence[Change]) -> int:
+    """Return the hashes of the records after `changes`, minus those of the records before them.
 
     A missing record counts as 0. Adding the result keeps the sum of all records' hashes up to date.
     """
-    new, old = change[NEW], change[OLD]
-    return (0 if new is None else _record_hash(new)) - (0 if old is None else _record_hash(old))
+    news, olds = (filter(None, map(itemgetter(side), changes)) for side in (NEW, OLD))
+    return _records_hash(news) - _records_hash(olds)
 
 
-def _record_hash(record: Record) -> int:
-    return row_hash("entries", record[:DIRECTORY])
+def _records_hash(records: Iterable[Record]) -> int:
+    rows = map(itemgetter(slice(DIRECTORY)), records)
+    return packed_rows_hash("entries", map(msgpack.Packer().pack, rows))

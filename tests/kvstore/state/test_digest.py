@@ -88,8 +88,13 @@ def test_a_later_digest_hashes_the_changes_or_the_keys_whichever_is_cheaper(
             store.apply(Put(f"key/{number}"))
     stores[0].digest()
     hashed: list[object] = []
-    record_hash = digest._record_hash
-    monkeypatch.setattr(digest, "_record_hash", lambda it: hashed.append(it) or record_hash(it))  # type: ignore[func-returns-value]
+    records_hash = digest._records_hash
+
+    def count(records):
+        hashed.extend(records := list(records))
+        return records_hash(records)
+
+    monkeypatch.setattr(digest, "_records_hash", count)
 
     for number in range(1500):
         for store in stores:
