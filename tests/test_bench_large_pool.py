@@ -18,4 +18,4 @@ def test_an_agent_among_a_few_modelled_members_loses_nothing():
     assert figures["joins served"] == CROWD
     assert figures["a query's lost responses, %"] == 0
     assert figures["s until an event then leaves"] < EVENT_TIMEOUT
-    assert figures["CPU s: a restart from the snapshot"] > 0
+    assert figures["CPU s: a restart, and the next 5 s"] > 0

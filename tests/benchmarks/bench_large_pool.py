@@ -14,7 +14,7 @@ to a query follow the curve of an epidemic in which each member infects 15 other
 
 A CPU time covers an action and the work that follows it, until the agent is nearly idle. That of
 the restart includes the start of the process. Shoal exchanges its state again a second or two after
-a join, which the join's time includes and the restart's does not.
+a join, so the times of the join and of the restart include the next 5 s.
 
 The model pings the agent ten times a second. A pause is the longest wait for an ack, which can be
 0.1 s less than the longest step. Pauses and lost responses depend on the machine's load, so run
@@ -373,9 +373,8 @@ class Round:
 
         others = self.others
         await until(has_rejoined, 0.2, timeout=60)
-        self.figures["CPU s: a restart from the snapshot"] = await self.settle()
-        await asyncio.sleep(4)  # Shoal exchanges its state again soon after a join.
-        await self.settle()
+        await asyncio.sleep(5)
+        self.figures["CPU s: a restart, and the next 5 s"] = await self.settle()
         crowd = [others.state_of([others.size + n], join=True) for n in range(CROWD)]
         async with others.pinging(), self.measure(f"the seed of {CROWD} simultaneous joins"):
             served = await asyncio.gather(*map(others.exchange, crowd))

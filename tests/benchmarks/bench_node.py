@@ -7,8 +7,8 @@ Requires the Debian package `etcd-server` and PyPI's `grpcio`. Both systems use 
 settings, store their logs on the same file system, and sync before responding to a write. One
 client sends the given number of concurrent requests over one connection to the leader. Shoal's
 client is `shoal.Node`. etcd's client uses gRPC with manually encoded messages. The systems
-alternate within each round. The table shows the median request rate and the median CPU time per
-request, summed over the three servers.
+alternate within each round. All keys are created first, and each read must find its key. The table
+shows the median request rate and the median CPU time per request, summed over the three servers.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from itertools import count
+from itertools import count, islice
 from pathlib import Path
 from statistics import median
 from typing import Any, TypeAlias
@@ -130,10 +130,12 @@ def etcd_calls(channel: grpc.aio.Channel) -> tuple[Call, Call]:
     """Return a function that writes a key and a function that reads a key."""
     put = channel.unary_unary("/etcdserverpb.KV/Put")
     get = channel.unary_unary("/etcdserverpb.KV/Range")
-    return (
-        lambda at: put(field(1, key_of(at).encode()) + field(2, value_of(at))),
-        lambda at: get(field(1, key_of(at).encode())),
-    )
+
+    async def read(at: int) -> None:
+        key = field(1, key_of(at).encode())  # A `KeyValue` in the response has the same field.
+        assert key in await get(key), key
+
+    return lambda at: put(field(1, key_of(at).encode()) + field(2, value_of(at))), read
 
 
 # --- Shoal
@@ -151,6 +153,15 @@ def start_shoal(folder: Path) -> tuple[list[list[str]], list[str]]:
         for number, address in enumerate(addresses)
     ]
     return commands, addresses
+
+
+def shoal_calls(node: Node) -> tuple[Call, Call]:
+    """Return a function that writes a key and a function that reads a key."""
+
+    async def read(at: int) -> None:
+        assert await node.get(key_of(at)) is not None, key_of(at)
+
+    return lambda at: node.put(key_of(at), value_of(at)), read
 
 
 # --- measuring
@@ -207,16 +218,14 @@ async def measure(jobs: list[Job], rounds: int, seconds: float, folder: Path) ->
             Node("bench", bind="127.0.0.1:0", join=addresses, timeout=TIMEOUT) as node,
             grpc.aio.insecure_channel(leader) as channel,
         ):
-            write, read = etcd_calls(channel)
-            our_calls: dict[str, Call] = {
-                "writes": lambda at: node.put(key_of(at), value_of(at)),
-                "reads": lambda at: node.get(key_of(at)),
-            }
+            kinds = "writes", "reads"
             sides = {
-                "shoal": Side(our_calls, our_ids),
-                "etcd": Side({"writes": write, "reads": read}, their_ids),
+                "shoal": Side(dict(zip(kinds, shoal_calls(node), strict=True)), our_ids),
+                "etcd": Side(dict(zip(kinds, etcd_calls(channel), strict=True)), their_ids),
             }
             for side in sides.values():
+                for _ in range(0, KEYS, 100):
+                    await asyncio.gather(*map(side.calls["writes"], islice(NUMBERS, 100)))
                 for call in side.calls.values():
                     await rate(call, 16, seconds)
             await take_turns(sides, jobs, rounds, seconds)

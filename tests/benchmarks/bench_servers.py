@@ -6,11 +6,13 @@ their quotient; the other figures are medians. "CPU" is the time that the three 
 operation. Clients are spread over the servers, and the first server rotates with each round, so a
 single client meets the leader in one of three rounds.
 
-    put     write a key
-    get     read a key: linearizable in etcd, local in ZooKeeper, the default mode in Consul
+    put     write a new value to a key
+    get     read a key: linearizable in etcd, local in ZooKeeper, the default mode in Consul;
+            nothing is written meanwhile
     watch   write a key and wait for the watch event
     lock    acquire and release one lock that all clients share
     health  list the 20 passing instances of a service (Consul only)
+    churn   the same, while a check of another service changes 100 times a second
 
 Needs Linux and the Debian packages golang-go, golang-etcd-server-dev,
 golang-github-samuel-go-zookeeper-dev, etcd-server and zookeeper. SHOAL_CONSUL names a Consul
@@ -35,7 +37,7 @@ from tests.benchmarks.processor_time import used
 JOBS = {
     "etcd": "put:1,put:32,put:256,get:1,get:32,get:256,watch:1,lock:8",
     "zookeeper": "put:1,put:32,put:128,get:1,get:32,watch:1,lock:8",
-    "consul": "put:1,put:32,get:1,get:32,watch:1,lock:8,health:32",
+    "consul": "put:1,put:32,get:1,get:32,watch:1,lock:8,health:32,churn:32",
 }
 START_TIMEOUT = 90
 WARM_UP = 1.0

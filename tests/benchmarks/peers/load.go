@@ -33,6 +33,9 @@ const etcdConnections = 9
 
 const serviceInstances = 20
 
+// The job "churn" changes the catalog at this interval.
+const churnInterval = 10 * time.Millisecond
+
 type operation func() error
 
 var (
@@ -47,6 +50,18 @@ func must(err error) {
 	}
 }
 
+// changing returns a source of values that differ, because Consul skips a write of the same value.
+func changing() func() []byte {
+	own, count := append([]byte(nil), value...), time.Now().UnixNano()
+	return func() []byte {
+		count++
+		for at, rest := 0, count; at < len(own) && at < 16; at, rest = at+1, rest/16 {
+			own[at] = 'a' + byte(rest%16)
+		}
+		return own
+	}
+}
+
 func etcd(job, address string, number int) operation {
 	client := etcdClients[number%etcdConnections]
 	if client == nil {
@@ -55,8 +70,8 @@ func etcd(job, address string, number int) operation {
 		must(err)
 		etcdClients[number%etcdConnections] = client
 	}
-	ctx, key := context.Background(), fmt.Sprint("k", number)
-	put := func() error { _, err := client.Put(ctx, key, string(value)); return err }
+	ctx, key, next := context.Background(), fmt.Sprint("k", number), changing()
+	put := func() error { _, err := client.Put(ctx, key, string(next())); return err }
 	must(put())
 	switch job {
 	case "get":
@@ -78,11 +93,11 @@ func zookeeper(job, address string, number int) operation {
 	quiet := zk.WithLogger(log.New(io.Discard, "", 0))
 	client, _, err := zk.Connect([]string{address}, 10*time.Second, quiet)
 	must(err)
-	path, acl := fmt.Sprint("/k", number), zk.WorldACL(zk.PermAll)
+	path, acl, next := fmt.Sprint("/k", number), zk.WorldACL(zk.PermAll), changing()
 	if _, err := client.Create(path, value, 0, acl); !errors.Is(err, zk.ErrNodeExists) {
 		must(err)
 	}
-	set := func() error { _, err := client.Set(path, value, -1); return err }
+	set := func() error { _, err := client.Set(path, next(), -1); return err }
 	switch job {
 	case "get":
 		return func() error { _, _, err := client.Get(path); return err }
@@ -171,10 +186,34 @@ func (c consulClient) lock() operation {
 	}
 }
 
+func (c consulClient) register(node, service, status string) {
+	body := fmt.Sprintf(`{"Node":%q,"Address":"127.0.1.1","Service":{"Service":%q,"Port":80},
+		"Check":{"Name":"up","Status":%q,"ServiceID":%q}}`, node, service, status, service)
+	must(c.operation("PUT", "/v1/catalog/register", []byte(body))())
+}
+
+// churn flips the checks of another service in turn, at a rate that a slow response does not lower.
+func (c consulClient) churn() {
+	count := 0
+	for range time.Tick(churnInterval) {
+		status := []string{"critical", "passing"}[count/serviceInstances%2]
+		go c.register(fmt.Sprint("d", count%serviceInstances), "db", status)
+		count++
+	}
+}
+
+func (c consulClient) health() error {
+	data, _, err := c.call("GET", "/v1/health/service/web?passing", nil)
+	if found := bytes.Count(data, []byte(`"Checks"`)); err == nil && found != serviceInstances {
+		return fmt.Errorf("the response has %d instances", found)
+	}
+	return err
+}
+
 func consul(job, address string, number int) operation {
 	client := consulClient{&http.Client{Transport: &http.Transport{}}, address}
-	key := fmt.Sprint("/v1/kv/k", number)
-	put := client.operation("PUT", key, value)
+	key, next := fmt.Sprint("/v1/kv/k", number), changing()
+	put := func() error { return client.operation("PUT", key, next())() }
 	must(put())
 	switch job {
 	case "get":
@@ -183,13 +222,14 @@ func consul(job, address string, number int) operation {
 		return client.watch(key)
 	case "lock":
 		return client.lock()
-	case "health":
+	case "health", "churn":
 		for n := 1; n <= serviceInstances && number == 0; n++ {
-			body := fmt.Sprintf(`{"Node":"w%d","Address":"127.0.1.%d","Service":{"Service":"web","Port":80},
-				"Check":{"Name":"up","Status":"passing","ServiceID":"web"}}`, n, n)
-			must(client.operation("PUT", "/v1/catalog/register", []byte(body))())
+			client.register(fmt.Sprint("w", n), "web", "passing")
 		}
-		return client.operation("GET", "/v1/health/service/web?passing", nil)
+		if job == "churn" && number == 0 {
+			go client.churn()
+		}
+		return client.health
 	}
 	return put
 }
