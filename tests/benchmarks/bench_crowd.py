@@ -1,11 +1,11 @@
 """A crowd of clients through a fault, in virtual time: `python -m tests.benchmarks.bench_crowd`.
 
-Three `RaftDriver`s each have an event loop and a clock of their own. They take no snapshots, a sync
-takes 1 ms, and `apply` no time. As with an HTTP server, a message between them waits for the turns
-of both loops. Each `RaftClient` writes every 5 s, and at once after a failure. A call blocks its
-server's loop, even if it was cancelled. That time follows from `--load`, a share of the capacity of
-the servers that survive the fault, so few clients with slow calls can stand for many with quick
-ones. A balancer picks a running server at random, and excludes a frozen one after 3 s.
+Three `RaftDriver`s each have an event loop and a clock of their own. They never compact the crowd's
+log, a sync takes 1 ms, and `apply` no time. As with an HTTP server, a message between them waits
+for the turns of both loops. Each `RaftClient` writes every 5 s, and at once after a failure. A call
+blocks its server's loop, even if it was cancelled. That time follows from `--load`, a share of the
+capacity of the servers that survive the fault, so few clients with slow calls can stand for many
+with quick ones. A balancer picks a running server at random, and excludes a frozen one after 3 s.
 
 Times count from the end of the fault, or from its start if it is permanent.
 
@@ -33,7 +33,7 @@ from statistics import fmean
 from raft.sessions import SESSIONS_MAX, CommandFailed
 from raft.statemachine import MemoryStorage, Settings
 from shoal.drivers import RaftClient, RaftDriver, raft_client
-from shoal.drivers.raft_driver import driver, runner
+from shoal.drivers.raft_driver import driver, runner, snapshots
 from tests.support.groups_model import Core, spend
 
 NAMES, DELAY, SYNC = ("a", "b", "c"), 0.0005, 0.001
@@ -69,11 +69,11 @@ def after_turns(count, function):
 
 
 class Worker:
-    """Stands in for a thread, of which only the disk's takes time."""
+    """Stands in for a thread. A snapshot is written well after `take_snapshot` has run."""
 
     def __init__(self, name, mailbox, on_error):
         self.post, self.jobs, self.busy_since = mailbox.post, deque(), None
-        self.seconds = SYNC if name.endswith("disk") else 0
+        self.seconds = {"disk": SYNC, "application": 0, "snapshot": 0.1}[name.rpartition("-")[2]]
 
     def run(self, job, then):
         self.jobs.append((job, then))
@@ -86,6 +86,11 @@ class Worker:
         self.jobs.popleft()
         if self.jobs:
             get_running_loop().call_later(self.seconds, self.finish)
+
+
+def take_snapshot(attempt):
+    """Serialize in one step, because no thread asks for more. A new session limit causes this."""
+    attempt._step(lambda: [*attempt._open(), *iter(attempt._snapshot.read, None), None])
 
 
 class Ledger:
@@ -117,7 +122,7 @@ class Service:
 
     def run(self, coroutine):
         """Return the coroutine's result. This takes over the process's clock for good."""
-        time.monotonic, runner.Worker = now, Worker
+        time.monotonic, runner.Worker, snapshots._Attempt.begin = now, Worker, take_snapshot
         driver.Random = raft_client.Random = lambda: Random(self.rng.random())
         gc.disable()
         logging.disable(logging.CRITICAL)

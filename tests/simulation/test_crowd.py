@@ -22,7 +22,8 @@ def in_process(function, *arguments):
 
 
 def recovery(fault, route):
-    return bench_crowd.run(fault, 1, route, clients=300)[0]
+    service = bench_crowd.Service(1, 10_000)  # with the benchmark's limit on sessions
+    return service.run(bench_crowd.crowd(service, fault, route, 300, 0.3, 5.0))[0]
 
 
 @pytest.mark.parametrize(
