@@ -40,6 +40,7 @@ from shoal.drivers.shared import (
     bind,
     local_address,
     seen_from,
+    stream_timeout,
     unsent_datagrams,
 )
 
@@ -60,10 +61,10 @@ class Stream:
         self.is_open = False
         self.has_ended = False  # whether the end was reported to the machine
 
-    def finish(self) -> None:
+    def finish(self, linger: float) -> None:
         """Close the connection after all queued data is written, or cancel a pending connect."""
         self.unsent.close()
-        self.life.deadline = trio.current_time() + LINGER if self.is_open else -inf
+        self.life.deadline = trio.current_time() + linger if self.is_open else -inf
 
     async def write(self, connection: trio.SocketStream) -> None:
         """Write queued data until `finish` is called."""
@@ -142,7 +143,7 @@ class Driver(Generic[_M]):
                             self._streams[number].unsent.send_nowait((data, eof))
                 case CloseStream(number):
                     if number in self._streams:
-                        self._streams[number].finish()
+                        self._streams[number].finish(max(LINGER, stream_timeout(self.machine)))
                 case event:
                     self._notify(event)
         due = self.machine.next_timeout()
@@ -226,7 +227,7 @@ class Driver(Generic[_M]):
                         async with stream.writing:
                             pass  # back-pressure: wait for the peer to read its responses
             self._end(number)
-            stream.finish()
+            stream.finish(max(LINGER, stream_timeout(self.machine)))
 
     def _end(self, number: int) -> None:
         """Report a stream's end to the state machine, once."""

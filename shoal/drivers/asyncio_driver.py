@@ -25,6 +25,7 @@ from shoal.drivers.shared import (
     describe,
     local_address,
     seen_from,
+    stream_timeout,
     unsent_datagrams,
 )
 from shoal.net.listeners import close_listener
@@ -396,7 +397,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """Flush and close a stream, or cancel the connection attempt if it is not open yet."""
         if (writer := self._writers.get(stream)) is not None:
             writer.close()
-            self._loop.call_later(LINGER, _abort, writer)
+            self._loop.call_later(max(LINGER, stream_timeout(self.machine)), _abort, writer)
         elif (task := self._tasks.get(stream)) is not None:
             task.cancel()
 

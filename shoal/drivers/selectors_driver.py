@@ -21,15 +21,18 @@ from memberlist.callbacks import check_not_coroutine, check_plain, is_true
 from memberlist.node import is_ip
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
+    ACCEPT_PAUSE,
     CHUNK,
     LINGER,
     Destination,
     Machine,
+    Shortages,
     Tried,
     bind,
     describe,
     local_address,
     seen_from,
+    stream_timeout,
     unsent_datagrams,
 )
 from shoal.net.sockets import tcp_socket
@@ -129,6 +132,8 @@ class Driver(Generic[_M]):
         self._streams: dict[int, Stream] = {}
         self._resolver = Resolver()
         self._tried: Tried = {}
+        self._shortages = Shortages()
+        self._accept_at = inf  # finite while accepting is paused
         # The streams that have no connection yet, each with its look-up and its deadline.
         self._waiting: dict[int, tuple[Destination, Future[list[Address]], float]] = {}
         self._selector = selectors.DefaultSelector()
@@ -193,6 +198,8 @@ class Driver(Generic[_M]):
         at = self.machine.next_timeout()
         deadlines = [stream.expires_at for stream in self._streams.values()]
         now = time.monotonic()
+        self._resume_accepting(now)
+        deadlines.append(self._accept_at)
         wake = min(now + timeout, *deadlines, *([] if at is None else [at]), now + 3600.0)
         for key, _ in () if self._is_closed else self._selector.select(max(0.0, wake - now)):
             if key.fileobj is self._udp:
@@ -275,7 +282,13 @@ class Driver(Generic[_M]):
     def _accept(self) -> None:
         try:
             connection, source = self._tcp.accept()
-        except OSError:  # reset before it was accepted
+        except (BlockingIOError, ConnectionError):  # reset before it was accepted
+            return
+        except OSError as error:  # The connection stays queued, so the listener stays readable.
+            if self._accept_at == inf and not self._is_closed:  # `on_event` may have run the driver
+                self._shortages.report("accept a connection", error)
+                self._selector.unregister(self._tcp)
+                self._accept_at = time.monotonic() + ACCEPT_PAUSE
             return
         try:
             number = self.machine.stream_accepted(source[:2], time.monotonic())
@@ -287,6 +300,11 @@ class Driver(Generic[_M]):
             return
         self._add(Stream(number, connection, opening=False))
         self._pump()
+
+    def _resume_accepting(self, now: float) -> None:
+        if now >= self._accept_at and not self._is_closed:
+            self._selector.register(self._tcp, selectors.EVENT_READ)
+            self._accept_at = inf
 
     def _begin(self, number: int, address: Address, timeout: float) -> None:
         """Start opening a stream. Only a later `step` reports a failure.
@@ -368,12 +386,12 @@ class Driver(Generic[_M]):
             self._update(stream)
 
     def _finish(self, number: int) -> None:
-        """Close the stream `number` once its unsent data is written, or after `LINGER` seconds.
+        """Close the stream `number` once its unsent data is written, or its time for that is over.
 
         A connection that is not established yet is dropped.
         """
         if (stream := self._streams.get(number)) is not None and stream.deadline is None:
-            stream.deadline = time.monotonic() + LINGER
+            stream.deadline = time.monotonic() + max(LINGER, stream_timeout(self.machine))
             self._update(stream)
 
     def _update(self, stream: Stream) -> None:

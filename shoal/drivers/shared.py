@@ -8,8 +8,11 @@ module and some drivers also import socket helpers from `shoal.net.sockets` and 
 from __future__ import annotations
 
 import errno
+import logging
 import socket
+import time
 from collections.abc import Callable, Iterator
+from math import inf
 from random import Random
 from typing import Any, Protocol
 
@@ -21,8 +24,12 @@ from shoal.platforms import accept_ipv4, enlarge_receive_buffer, reuse_address, 
 #: The maximum number of bytes in one read from a socket.
 CHUNK = 1 << 16
 
-#: The maximum time in seconds for sending the buffered data of a TCP connection that is closing.
+#: The time in seconds for sending the buffered data of a TCP connection that is closing, unless
+#: the state machine's `stream_timeout` is longer.
 LINGER = 10.0
+
+#: The pause in seconds after `accept` has failed, for example because no file descriptor is free.
+ACCEPT_PAUSE = 0.1
 
 #: The maximum number of attempts to find a port that is free for both UDP and TCP.
 PORT_TRIES = 64
@@ -33,6 +40,9 @@ RECEIVE_BUFFER = 1 << 21
 
 #: The share of a connection's timeout after which the host name's next address is tried.
 ATTEMPT_SHARE = 0.25
+
+_WARNING_INTERVAL = 60.0
+_LOGGER = logging.getLogger("shoal.drivers")
 
 
 class Machine(Protocol):
@@ -194,6 +204,28 @@ class Destination:
 
     def _has_other_version(self, address: Address) -> bool:
         return (":" in address[0]) != (":" in self._advertised[0])
+
+
+def stream_timeout(machine: object) -> float:
+    """Return the seconds that a peer waits for a response, which is closed as soon as it is queued.
+
+    The result is 0 for a state machine without a `Memberlist`.
+    """
+    membership = getattr(machine, "membership", machine)
+    return membership.config.stream_timeout if isinstance(membership, Memberlist) else 0.0
+
+
+class Shortages:
+    """Logs that a connection lacks a file descriptor or a thread, at most once a minute."""
+
+    def __init__(self) -> None:
+        self._quiet_until = -inf
+
+    def report(self, action: str, error: BaseException) -> None:
+        """Log that `action`, such as "accept a connection", has failed."""
+        if (now := time.monotonic()) >= self._quiet_until:
+            self._quiet_until = now + _WARNING_INTERVAL
+            _LOGGER.warning("gossip: cannot %s: %s", action, error)
 
 
 def unsent_datagrams(machine: Machine) -> Iterator[SendDatagram]:

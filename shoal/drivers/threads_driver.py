@@ -17,21 +17,25 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
+    ACCEPT_PAUSE,
     CHUNK,
     LINGER,
     Destination,
     Machine,
+    Shortages,
     Tried,
     bind,
     describe,
     local_address,
     seen_from,
+    stream_timeout,
     unsent_datagrams,
 )
 from shoal.net.sockets import tcp_connection
@@ -41,6 +45,12 @@ INBOX = 256
 
 #: The interval in seconds at which a blocked thread checks whether the driver has been closed.
 TICK = 0.1
+
+#: The interval in seconds at which a blocked writer checks its stream's deadline.
+_SOCKET_TIMEOUT = 1.0
+
+#: What `Thread.start` raises at the limit of the process's threads or memory.
+_NO_THREAD = (RuntimeError, MemoryError)
 
 _LOGGER = logging.getLogger("shoal.drivers")
 
@@ -55,6 +65,7 @@ class Stream:
         self.connection: socket.socket | None = None  # None while connecting
         self.unsent: queue.Queue[tuple[bytes, bool] | None] = queue.Queue()  # None ends the queue
         self.finished = False
+        self._deadline = inf  # for sending; until `finish`, the state machine's timeout applies
 
     def write(self, data: bytes, *, eof: bool) -> None:
         """Queue `data` for sending; if `eof` is true, half-close the connection after `data`.
@@ -64,23 +75,37 @@ class Stream:
         if not self.finished:
             self.unsent.put((data, eof))
 
-    def finish(self) -> None:
-        """Make the writer thread shut down the connection after sending all queued bytes."""
+    def finish(self, linger: float = 0.0) -> None:
+        """Make the writer thread send queued bytes for up to `linger` seconds, and shut down."""
         if not self.finished:
             self.finished = True
+            self._deadline = time.monotonic() + linger
             self.unsent.put(None)
+
+    def abort(self) -> None:
+        """Make the reader and the writer stop waiting for the peer."""
+        if self.connection is not None:
+            with suppress(OSError):
+                self.connection.shutdown(socket.SHUT_RDWR)
 
     def write_all(self, connection: socket.socket) -> None:
         """Send queued data until `finish` is called. Data that cannot be sent is dropped."""
         while (item := self.unsent.get()) is not None:
             with suppress(OSError):
-                connection.sendall(item[0])
+                self._send(connection, item[0])
                 if item[1]:
                     connection.shutdown(socket.SHUT_WR)
             self.unsent.task_done()
         self.unsent.task_done()
         with suppress(OSError):
             connection.shutdown(socket.SHUT_RDWR)  # wakes the reader
+
+    def _send(self, connection: socket.socket, data: bytes) -> None:
+        """Unlike `sendall`, continue after the socket's timeout, and observe the deadline."""
+        rest = memoryview(data)
+        while rest and time.monotonic() <= self._deadline:
+            with suppress(TimeoutError):
+                rest = rest[connection.send(rest) :]
 
     def read(self, connection: socket.socket) -> bytes:
         """Return the next bytes, or b"" at EOF or error.
@@ -112,6 +137,7 @@ class Driver(Generic[_M]):
 
     Raises:
         OSError: The address can't be bound.
+        RuntimeError: The driver's threads can't start.
         TypeError: `make` or `on_event` is async.
     """
 
@@ -137,15 +163,23 @@ class Driver(Generic[_M]):
         self._on_event = on_event  # called on the owner thread
         self._inbox: queue.Queue[Callable[[], object]] = queue.Queue(INBOX)
         self._streams: dict[int, Stream] = {}
+        self._unopened: list[tuple[int, Address]] = []  # streams whose thread could not start
         self._resolver = Resolver()
         self._tried: Tried = {}
+        self._shortages = Shortages()
+        self._linger = max(LINGER, stream_timeout(self.machine))
         self._stopped = threading.Event()
         self._closed_message = "the driver is closed"
         self._owner = threading.Thread(target=self._own, daemon=True)
         self._threads: set[threading.Thread] = set()
-        self._begin(self._receive)
-        self._begin(self._accept)
-        self._owner.start()
+        try:
+            self._start(self._receive)
+            self._start(self._accept)
+            self._owner.start()
+        except _NO_THREAD:
+            self._stopped.set()
+            self._close_sockets()
+            raise
 
     def __repr__(self) -> str:
         return describe(self, is_closed=self._stopped.is_set())
@@ -194,11 +228,12 @@ class Driver(Generic[_M]):
             self._flush()
         else:
             self._owner.join()
+        self._close_sockets()
+
+    def _close_sockets(self) -> None:
         for stream in list(self._streams.values()):
             stream.finish()
-            if stream.connection is not None:
-                with suppress(OSError):
-                    stream.connection.shutdown(socket.SHUT_RDWR)
+            stream.abort()
         for thread in list(self._threads):
             thread.join()
         self._udp.close()
@@ -218,6 +253,9 @@ class Driver(Generic[_M]):
                 pause = TICK if at is None else min(TICK, at - time.monotonic())
                 with suppress(queue.Empty):
                     self._inbox.get(timeout=max(0.0, pause))()
+                # Not in `_pump`, which an `on_event` that repeats a failed join would never leave.
+                while self._unopened:
+                    self._failed(*self._unopened.pop())
                 if at is not None and time.monotonic() >= at:
                     self._run_input(self.machine.handle_timeout)
                 self._pump()
@@ -249,11 +287,14 @@ class Driver(Generic[_M]):
                     self._streams[stream] = Stream()
                     destination = Destination(to, timeout, self.machine, self.address, self._tried)
                     found = self._resolver.start(to)
-                    self._begin(self._open, stream, self._streams[stream], destination, found)
+                    if not self._begin(
+                        self._open, stream, self._streams[stream], destination, found
+                    ):
+                        self._unopened.append((stream, to))
                 case SendStream(stream, data, eof) if stream in self._streams:
                     self._streams[stream].write(data, eof=eof)
                 case CloseStream(stream) if stream in self._streams:
-                    self._streams[stream].finish()
+                    self._streams[stream].finish(self._linger)
                 case SendStream() | CloseStream():
                     pass  # the stream has already closed, and the close was reported
                 case event:
@@ -286,14 +327,27 @@ class Driver(Generic[_M]):
 
     # --- the other threads --------------------------------------------------------------------
 
-    def _begin(self, target: Callable[..., None], *args: Any) -> None:
+    def _begin(self, target: Callable[..., None], *args: Any) -> bool:
+        """Start a thread for a connection; return False if the process has no room for one."""
+        try:
+            self._start(target, *args)
+        except _NO_THREAD as error:
+            self._shortages.report("start a thread for a connection", error)
+            return False
+        return True
+
+    def _start(self, target: Callable[..., None], *args: Any) -> None:
         def run() -> None:
             target(*args)
             self._threads.discard(thread)
 
         thread = threading.Thread(target=run, daemon=True)
         self._threads.add(thread)
-        thread.start()
+        try:
+            thread.start()
+        except _NO_THREAD:
+            self._threads.discard(thread)
+            raise
 
     def _input(self, method: Callable[..., None], *args: Any) -> None:
         self._put(partial(self._run_input, method, *args))
@@ -306,8 +360,14 @@ class Driver(Generic[_M]):
 
     def _accept(self) -> None:
         while not self._stopped.is_set():
-            with suppress(OSError):
+            try:
                 connection, source = self._tcp.accept()
+            except (TimeoutError, ConnectionError):  # none came, or it was reset
+                pass
+            except OSError as error:  # The connection stays queued, so `accept` would not wait.
+                self._shortages.report("accept a connection", error)
+                self._stopped.wait(ACCEPT_PAUSE)
+            else:
                 if not self._put(partial(self._accepted, connection, source[:2])):
                     connection.close()
 
@@ -317,7 +377,9 @@ class Driver(Generic[_M]):
             connection.close()
             return
         self._streams[number] = Stream()
-        self._begin(self._serve, number, self._streams[number], connection)
+        if not self._begin(self._serve, number, self._streams[number], connection):
+            connection.close()
+            self._ended(number)
 
     def _open(
         self, number: int, stream: Stream, to: Destination, found: Future[list[Address]]
@@ -341,13 +403,22 @@ class Driver(Generic[_M]):
         self._put(partial(self._failed, number, to.address))
 
     def _serve(self, number: int, stream: Stream, connection: socket.socket) -> None:
-        connection.settimeout(LINGER)
+        connection.settimeout(_SOCKET_TIMEOUT)
         stream.connection = connection
         writer = threading.Thread(target=stream.write_all, args=(connection,), daemon=True)
-        writer.start()
+        try:
+            writer.start()
+        except _NO_THREAD as error:
+            self._shortages.report("start a thread for a connection", error)
+            connection.close()
+            self._put(partial(self._ended, number))
+            return
         while data := stream.read(connection):
             self._input(self.machine.stream_received, number, data)
         self._put(partial(self._ended, number))
+        while writer.is_alive() and not self._stopped.is_set():
+            writer.join(TICK)
+        stream.abort()  # `close` no longer knows a stream that has ended.
         writer.join()
         connection.close()
 
@@ -357,7 +428,7 @@ class Driver(Generic[_M]):
         The connection is closed after its queued bytes have been sent.
         """
         self._run_input(self.machine.stream_closed, number)
-        self._streams.pop(number).finish()
+        self._streams.pop(number).finish(self._linger)
 
     def _failed(self, number: int, to: Address) -> None:
         self._run_input(self._resolver.report_failure, self.machine, number, to)
