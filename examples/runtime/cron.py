@@ -20,8 +20,8 @@ stopping = asyncio.Event()
 
 
 async def run_jobs(node: shoal.Node) -> None:
-    async with node.lock("cron", ttl=2.0, timeout=1):  # the block is cancelled if the lock is lost
-        while not stopping.is_set():
+    async with node.lock("cron", ttl=2.0, timeout=1) as hold:  # a loss cancels the block
+        while hold.is_held and not stopping.is_set():
             last = await node.get("runs")
             slot, count = map(int, last.value.split()) if last else (0, 0)
             if (now := int(time.time())) > slot:

@@ -136,6 +136,11 @@ class Lease:
         self._sleeping: tuple[asyncio.Future[None], float] | None = None
 
     @property
+    def deadline(self) -> float:
+        """The loop's time until which the last renewal keeps the session alive."""
+        return self._expiry
+
+    @property
     def remaining(self) -> float:
         """A lower bound on the seconds until the session expires; readable from any thread."""
         if self.lost.is_set:

@@ -6,9 +6,10 @@ A signal handler either raises `KeyboardInterrupt` or `SystemExit`, or cancels t
 from __future__ import annotations
 
 import asyncio
-import gc
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
+
+from shoal.cancellation import handled_exceptions
 
 
 def find_exit(error: BaseException | None) -> BaseException | None:
@@ -27,7 +28,9 @@ def find_exit(error: BaseException | None) -> BaseException | None:
 
 def find_exit_in(tasks: Iterable[asyncio.Task[Any]]) -> BaseException | None:
     """Return the `KeyboardInterrupt` or `SystemExit` that a suspended task is handling."""
-    return next(filter(None, (find_exit(each) for task in tasks for each in _handled(task))), None)
+    return next(
+        filter(None, (find_exit(each) for task in tasks for each in handled_exceptions(task))), None
+    )
 
 
 class MainTasks:
@@ -60,16 +63,4 @@ def _is_main(task: asyncio.Task[Any]) -> bool:
 
 
 def _is_unwinding(task: asyncio.Task[Any]) -> bool:
-    return any(isinstance(each, asyncio.CancelledError) for each in _handled(task))
-
-
-def _handled(task: asyncio.Task[Any]) -> Iterator[BaseException]:
-    """Yield the exceptions for which a suspended task is in a `finally`, `except` or `__aexit__`.
-
-    Only the garbage collector shows the exception that a suspended coroutine is handling.
-    """
-    coroutine: object = task.get_coro()
-    while coroutine is not None:
-        # `isinstance` would evaluate a lazy proxy among the coroutine's variables.
-        yield from (it for it in gc.get_referents(coroutine) if issubclass(type(it), BaseException))
-        coroutine = getattr(coroutine, "cr_await", None)
+    return any(isinstance(each, asyncio.CancelledError) for each in handled_exceptions(task))

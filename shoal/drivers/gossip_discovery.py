@@ -28,6 +28,7 @@ from serfevents import (
     encode_tags,
 )
 from shoal import timeouts
+from shoal.cancellation import Interruption
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.raft_common.checks import check_functions
 from shoal.drivers.raft_common.log_messages import ServerLog
@@ -137,7 +138,7 @@ class GossipDiscovery:
         self._discovering: asyncio.Handle | None = None
         self._agent: SerfAgent | None = None
         self._driver: Driver[SerfAgent] | None = None
-        self._block: asyncio.Timeout | None = None
+        self._block: Interruption | None = None
         self._removal: asyncio.Task[None] | None = None
         self._leave_finished = asyncio.Event()
         self._has_run = False
@@ -171,26 +172,30 @@ class GossipDiscovery:
             (self._on_event if has_started else early.append)(event)
 
         driver = await Driver.start(self._make_agent, on_event, *self._address)
+        task = asyncio.current_task()
+        assert task is not None
+        block = self._block = Interruption(task)
         try:
-            async with timeouts.timeout(None) as self._block:
-                self._driver = driver
-                self._check_room()
-                self._publish()
-                for event in early:  # Their calls append to the list.
-                    self._on_event(event)
-                has_started = True
-                own = self.agent.membership.node.address
-                if seeds := [seed for seed in self._seeds if seed != own]:
-                    self.call(self.agent.join, seeds)
-                try:
-                    yield self
-                finally:
-                    with timeouts.shield_from_anyio():
-                        await self._finish_leave()
-        except TimeoutError:
-            if self._block is not None and self._block.expired():
+            self._driver = driver
+            self._check_room()
+            self._publish()
+            for event in early:  # Their calls append to the list.
+                self._on_event(event)
+            has_started = True
+            own = self.agent.membership.node.address
+            if seeds := [seed for seed in self._seeds if seed != own]:
+                self.call(self.agent.join, seeds)
+            try:
+                yield self
+            finally:
+                with timeouts.shield_from_anyio():
+                    await self._finish_leave()
+        except BaseException as error:
+            if block.end(error):
                 raise NameTaken(f"{server.name}: {_NAME_TAKEN}") from None
             raise
+        else:
+            block.end(None)
         finally:
             self._driver = None
             if self._removal is not None:
@@ -335,6 +340,6 @@ class GossipDiscovery:
             case NameConflictDecided(kept=False):
                 self._log.write(ERROR, f"stopping, because {_NAME_TAKEN}")
                 assert self._block is not None
-                self._block.reschedule(0)
+                asyncio.get_running_loop().call_soon(self._block.request, _NAME_TAKEN)
         if warning:
             self._log.recurring(key, warning, asyncio.get_running_loop().time())

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, copy_context
 
-from shoal import timeouts
+from shoal.cancellation import Interruption
 from shoal.engine.mailbox import resolve
 
 
@@ -66,20 +66,21 @@ class Latch:
 
         The context manager suppresses that cancellation, so execution continues after the block.
         """
-        limit, is_active = timeouts.timeout(None), True
+        task = asyncio.current_task()
+        assert task is not None
+        interruption = Interruption(task)
 
         def interrupt() -> None:
-            if is_active:
-                limit.reschedule(0.0)
+            # In this turn of the loop, the block may still complete.
+            task.get_loop().call_soon(interruption.request, "interrupted")
 
+        self.subscribe(interrupt)
         try:
-            async with limit:
-                self.subscribe(interrupt)
-                try:
-                    yield
-                finally:
-                    is_active = False
-                    self.unsubscribe(interrupt)
-        except TimeoutError:
-            if not limit.expired():
+            yield
+        except BaseException as error:
+            if not interruption.end(error):
                 raise
+        else:
+            interruption.end(None)
+        finally:
+            self.unsubscribe(interrupt)

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from raft.statemachine import FailureCode
 from shoal import timeouts
+from shoal.cancellation import Interruption
 from shoal.drivers.raft_common.descriptors import DescriptorWait
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
@@ -123,7 +124,7 @@ class BaseRunner(ABC):
                 with timeouts.shield_from_anyio():
                     await asyncio.wait([self._closed], timeout=left)
             except asyncio.CancelledError as raised:
-                cancellation = raised
+                cancellation = cancellation or raised
         if not self._closed.done():
             reason = f"a call of the {self._blocker()} has not returned within {timeout:g} s"
             self.fail(TimeoutError(f"{reason}, so the storage is still open: end the process"))
@@ -159,12 +160,10 @@ class BaseDriver(ABC, Generic[_R]):
         self._log = ServerLog(name)
         self._runner: _R | None = None
         self._thread = 0  # the loop's thread; no worker assigns a field
-        self._owner: asyncio.Task[Any] | None = None  # the task inside the `async with`
+        self._block: Interruption | None = None  # of the task inside the `async with`
         self._supervisor: asyncio.Task[None] | None = None  # set once the driver has started
         self._is_open = False  # whether requests are accepted
         self._is_leaving = False  # whether `stop` was called
-        self._has_cancelled = False  # whether a failure has cancelled the owner
-        self._cancelling = 0  # the owner's count of cancellations when it entered the block
         self._stopping = asyncio.Lock()
 
     def __repr__(self) -> str:
@@ -185,8 +184,8 @@ class BaseDriver(ABC, Generic[_R]):
     async def stop(self) -> None: ...
 
     def _enter(self, supervise: Coroutine[Any, Any, None]) -> None:
-        self._owner, self._is_open = asyncio.current_task(), True
-        self._cancelling = self._owner.cancelling() if self._owner else 0
+        task, self._is_open = asyncio.current_task(), True
+        self._block = task and Interruption(task)
         self._supervisor = asyncio.create_task(supervise)
 
     async def _entered(self) -> None:
@@ -205,15 +204,17 @@ class BaseDriver(ABC, Generic[_R]):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Call `stop`. The transport must still be open, for the handover."""
-        runner, owner, self._owner = self._started(), self._owner, None
+        runner, block, self._block = self._started(), self._block, None
         cancellation = error if isinstance(error, asyncio.CancelledError) else None
-        if self._has_cancelled and owner is not None and owner is asyncio.current_task():
-            try:
-                await asyncio.sleep(0)  # The block may have ended before it saw the request.
-            except asyncio.CancelledError as raised:
-                cancellation = raised
-            if owner.uncancel() <= self._cancelling:
-                cancellation = None  # It was the driver's own.
+        if block is not None:
+            block.prevent()
+            if block.has_cancelled and block.task is asyncio.current_task():
+                try:
+                    await asyncio.sleep(0)  # The block may have ended before it saw the request.
+                except asyncio.CancelledError as raised:
+                    cancellation = cancellation or raised
+                if block.end(cancellation):
+                    cancellation = None  # It was the driver's own.
         await self.stop()
         if runner.failure is not None:
             if cancellation is not None:
@@ -226,8 +227,8 @@ class BaseDriver(ABC, Generic[_R]):
     def _on_failure(self, error: BaseException) -> None:
         self._is_open = False
         self._log.write(ERROR, "stopped by an exception", error)
-        if self._owner is not None and not self._is_leaving:
-            self._has_cancelled = self._owner.cancel()
+        if self._block is not None and not self._is_leaving:
+            self._block.request(f"the {self._NOUN} has failed")
 
     def _open(self) -> _R:
         """Return the runner, if the driver accepts requests from this thread."""

@@ -15,6 +15,7 @@ import shoal
 from raft.statemachine import MemoryStorage
 from shoal.drivers import GossipDiscovery, RaftDriver
 from shoal.serf.agent import StoreKeys
+from tests.support.cancellations import handle_a_failed_group
 from tests.support.driver_recipes import run_virtually
 
 pytestmark = pytest.mark.real_time
@@ -379,6 +380,18 @@ async def test_a_seed_may_be_a_name_of_all_servers_that_resolves_late(pool):
         await pool.aclose()
     kind = memberlist.JoinFinished
     assert {event.contacted for _, event in pool.events if isinstance(event, kind)} == {0}
+
+
+@in_pool
+async def test_the_loser_of_a_name_conflict_raises_after_a_failed_task_group(pool):
+    await pool.form()
+    gossip = GossipDiscovery((HOST, 7100), SEEDS)
+    with pytest.raises(shoal.NameTaken):  # noqa: PT012
+        async with gossip.run(server := driver(gossip, expect=0)), server:
+            assert repr(gossip).startswith("<GossipDiscovery: <SerfAgent 'a': alive")
+            await handle_a_failed_group()
+            await asyncio.sleep(120)
+    assert repr(gossip) == "<GossipDiscovery: not running>"
 
 
 @in_pool

@@ -1,0 +1,108 @@
+"""What a block raises and logs once its hold is lost, and the warning about a TTL's unit."""
+
+import asyncio
+import logging
+import time
+from contextlib import suppress
+
+import pytest
+
+import kvstore as kv
+import shoal
+from tests.support.cancellations import handle_a_failed_group
+from tests.support.driver_recipes import Rig, on_followers, run_virtually
+
+pytestmark = pytest.mark.slow
+
+
+def logged(caplog, level):
+    return [it.message for it in caplog.records if (it.name, it.levelno) == ("shoal.node", level)]
+
+
+def with_a_store(test):
+    async def main():
+        async with Rig() as rig, rig.connect(grace=1) as store:
+            await test(rig, store)
+
+    run_virtually(main)
+
+
+@on_followers()
+async def test_nested_holds_raise_lock_lost_after_a_failed_task_group(rig, one):
+    with pytest.raises(shoal.LockLost, match="scheduler"):  # noqa: PT012
+        async with one.election("scheduler").lead(), one.lock("job"):
+            await handle_a_failed_group()
+            rig.cut(one.name)
+            await asyncio.sleep(60)
+
+
+@on_followers()
+async def test_a_loss_during_the_cleanup_of_a_cancellation_does_not_swallow_it(rig, one):
+    async def work():
+        async with one.lock("job"):
+            rig.cut(one.name)
+            asyncio.current_task().cancel()
+            try:
+                await asyncio.sleep(60)
+            finally:
+                await asyncio.sleep(60)
+
+    await asyncio.wait([task := asyncio.create_task(work())], timeout=10)
+
+    assert task.cancelled()
+
+
+@pytest.mark.parametrize("cause", ["outage", "deletion"])
+@pytest.mark.parametrize(("cleanup", "errors"), [(1.9, 0), (2.1, 1)])
+def test_a_block_that_outlives_its_hold_logs_an_error_at_once(caplog, cause, cleanup, errors):
+    async def test(rig, store):
+        with pytest.raises(shoal.LockLost):  # noqa: PT012
+            async with store.lock("job", ttl=8):
+                with suppress(asyncio.CancelledError):
+                    rig.cut(store.name) if cause == "outage" else await store.delete("job")
+                    await asyncio.sleep(60)
+                await asyncio.sleep(cleanup)  # A second cancellation would end this.
+                assert len(logged(caplog, logging.ERROR)) == errors
+        await asyncio.sleep(20)
+
+    with_a_store(test)
+
+    found = logged(caplog, logging.ERROR)
+    assert len(found) == errors
+    assert all("continued after the lock 'job' expired" in each for each in found)
+
+
+def test_a_block_that_blocks_the_loop_beyond_the_expiry_logs_an_error(caplog):
+    async def test(_, store):
+        with pytest.raises(shoal.LockLost):
+            async with store.lock("job", ttl=2):
+                time.sleep(3)  # noqa: ASYNC251
+
+    with_a_store(test)
+
+    assert len(logged(caplog, logging.ERROR)) == 1
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda store: store.execute(kv.Put("a", ttl=30)),
+        lambda store: store.execute(kv.Create("a", ttl=30)),
+        lambda store: store.execute(kv.SessionOpen(ttl=30)),
+        lambda store: store.execute(kv.Txn(otherwise=(kv.Txn(then=(kv.Put("a", ttl=30),)),))),
+        lambda store: store.transact(kv.Put("a", ttl=30)),
+    ],
+)
+def test_the_first_ttl_under_a_second_in_a_command_logs_a_warning(caplog, call):
+    async def test(_, store):
+        await store.put("b", b"", ttl=0.5)
+        await store.execute(kv.Txn(then=(kv.Put("c", ttl=1000), kv.Put("d"), kv.Get("d"))))
+        assert not logged(caplog, logging.WARNING)
+        await call(store)
+        await call(store)
+
+    with_a_store(test)
+
+    (warning,) = logged(caplog, logging.WARNING)
+    assert "30 ms" in warning
+    assert "kvstore.seconds" in warning

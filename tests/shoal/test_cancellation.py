@@ -1,0 +1,189 @@
+"""An `Interruption` recognises its own cancellation, and never one from outside."""
+
+import asyncio
+from itertools import product
+
+import pytest
+
+from shoal.cancellation import Interruption
+from shoal.engine.latch import Latch
+from tests.support.cancellations import fail, handle_a_failed_group
+
+
+async def turns(count):
+    for _ in range(count):
+        await asyncio.sleep(0)
+
+
+async def sleeping():
+    await asyncio.sleep(60)
+
+
+async def spinning():
+    await turns(1000)
+
+
+async def cleaning_up():
+    try:
+        await sleeping()
+    finally:
+        await turns(6)
+
+
+async def in_a_task():
+    await asyncio.create_task(cleaning_up())
+
+
+async def gathering():
+    await asyncio.gather(cleaning_up(), spinning())
+
+
+async def gathering_all():
+    await asyncio.gather(sleeping(), cleaning_up(), return_exceptions=True)
+
+
+async def gathering_repeatedly():
+    for _ in range(1000):
+        await asyncio.gather(turns(0))
+
+
+async def with_wait_for():
+    await asyncio.wait_for(cleaning_up(), 60)
+
+
+async def in_a_group():
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(cleaning_up())
+
+
+async def in_a_handler():
+    """The handled exception replaces the `__context__` of the task's `CancelledError`."""
+    try:
+        await fail()
+    except ConnectionError:
+        await in_a_task()
+
+
+async def after_a_timeout():
+    try:
+        await asyncio.wait_for(sleeping(), 0)
+    except TimeoutError:
+        await sleeping()
+
+
+WAITS = [
+    sleeping,
+    spinning,
+    cleaning_up,
+    in_a_task,
+    gathering,
+    gathering_all,
+    gathering_repeatedly,
+    with_wait_for,
+    in_a_group,
+    in_a_handler,
+    after_a_timeout,
+]
+
+
+async def play(wait, *steps, is_stale=True):
+    """Run two nested blocks, and return the one that took the cancellation for its own, if any."""
+    blocks = {}
+
+    async def block(name, body):
+        blocks[name] = interruption = Interruption(asyncio.current_task())
+        try:
+            return await body()
+        except asyncio.CancelledError as error:
+            if interruption.end(error):
+                return name
+            raise
+
+    async def work():
+        if is_stale:
+            await handle_a_failed_group()
+        await wait()
+
+    task = asyncio.create_task(block("outer", lambda: block("inner", work)))
+    await turns(20)
+    for step in steps:
+        if step == "outside":
+            if not task.cancel():
+                return "too late"
+        elif step in blocks:
+            blocks[step].request("lost")
+        else:
+            await turns(step)
+    await asyncio.wait([task])
+    return None if task.cancelled() else task.result()
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+@pytest.mark.parametrize("wait", WAITS)
+def test_the_outermost_interrupted_block_recognises_the_cancellation(wait, is_stale):
+    async def main():
+        for steps, expected in (
+            (["inner"], "inner"),
+            (["outer"], "outer"),
+            (["inner", "inner"], "inner"),
+            (["inner", "outer"], "outer"),
+            (["outer", "inner"], "outer"),
+        ):
+            assert await play(wait, *steps, is_stale=is_stale) == expected, steps
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stale", [False, True])
+@pytest.mark.parametrize("wait", WAITS)
+def test_a_cancellation_from_outside_is_never_swallowed(wait, is_stale):
+    async def main():
+        outcomes = set()
+        for start, gap, own in product(range(4), range(10), (["inner"], ["inner", "outer"])):
+            for steps in ([start, "outside", gap, *own], [start, *own, gap, "outside"]):
+                outcomes.add(outcome := await play(wait, *steps, is_stale=is_stale))
+                assert outcome in (None, "too late"), steps
+        assert None in outcomes
+
+    asyncio.run(main())
+
+
+def test_a_block_that_has_ended_is_not_cancelled():
+    async def main():
+        task = asyncio.current_task()
+        interruption = Interruption(task)
+        await handle_a_failed_group()
+        interruption.request("lost")
+
+        assert not interruption.end(None)
+        await turns(5)
+        assert task.cancelling() == 1
+
+    asyncio.run(main())
+
+
+def test_a_block_that_replaces_the_cancellation_withdraws_it():
+    async def main():
+        task = asyncio.current_task()
+        interruption = Interruption(task)
+        interruption.request("lost")
+        with pytest.raises(asyncio.CancelledError, match="lost"):
+            await sleeping()
+
+        assert not interruption.end(ConnectionError())
+        assert task.cancelling() == 0
+
+    asyncio.run(main())
+
+
+def test_a_latch_interrupts_a_block_after_a_failed_group():
+    async def main():
+        latch = Latch()
+        async with latch.interrupting():
+            await handle_a_failed_group()
+            latch.set()
+            await sleeping()
+        return "continued"
+
+    assert asyncio.run(main()) == "continued"
