@@ -114,12 +114,12 @@ def test_a_slow_peer_has_the_whole_stream_timeout(kind, is_closed, monkeypatch):
     for module in (asyncio_driver, selectors_driver, threads_driver, trio_driver):
         monkeypatch.setattr(module, "LINGER", 0.01)
     monkeypatch.setattr(threads_driver, "_SOCKET_TIMEOUT", 0.01)
-    with closing(Running(kind, make)) as one:  # noqa: SIM117
-        with socket.create_connection(one.address, TIMEOUT) as connection:
-            one.wait_for("accepted", 1)
-            time.sleep(0.1)
+    one = Running(kind, make)
+    with closing(one), socket.create_connection(one.address, TIMEOUT) as connection:
+        one.wait_for("accepted", 1)
+        time.sleep(0.1)
 
-            assert count_all(connection) == SIZE
+        assert count_all(connection) == SIZE
 
 
 def test_an_agents_stream_timeout_is_that_of_its_membership():
@@ -129,23 +129,18 @@ def test_an_agents_stream_timeout_is_that_of_its_membership():
 
 
 def test_threads_does_not_wait_at_close_for_a_peer_that_has_only_stopped_sending(monkeypatch):
+    def respond_late(toy, now):
+        connection.shutdown(socket.SHUT_WR)
+        time.sleep(0.1)  # The reader sees the end of the input before the response is queued.
+        toy.tell([SendStream(1, bytes(SIZE))], now)
+
     monkeypatch.setattr(threads_driver, "LINGER", TIMEOUT)
-    with closing(Running("threads", Toy)) as one:  # noqa: SIM117
-        with socket.create_connection(one.address, TIMEOUT) as connection:
-            one.wait_for("accepted", 1)
-            connection.sendall(b"request")
-            one.wait_for("received", 1)
-            response = [SendStream(1, bytes(SIZE))]
-            # The reader sees the end of the input before the response is queued.
-            one.call(
-                lambda toy, now: (
-                    connection.shutdown(socket.SHUT_WR),
-                    time.sleep(0.1),
-                    toy.tell(response, now),
-                )
-            )
-            connection.recv(1)
-            began = time.monotonic()
-            one.close()
+    one = Running("threads", Toy)
+    with closing(one), socket.create_connection(one.address, TIMEOUT) as connection:
+        one.wait_for("accepted", 1)
+        one.call(respond_late)
+        one.wait_for("closed", 1)
+        began = time.monotonic()
+        one.close()
 
     assert time.monotonic() - began < TIMEOUT / 2
