@@ -479,7 +479,8 @@ class Applied(Generic[_Result_co]):
     Attributes:
         index: The log index at which the command was applied.
         changed: Whether the command changed at least one key.
-        result: The command's result, which may be a refusal.
+        result: The command's result. For a `Put`, its type is `PutOk | AnswerTooLarge | Refusal`,
+            and likewise for the other commands.
         changes: The command's changes to keys, in order. No two changes have both the same key and
             the same revision.
     """
