@@ -539,13 +539,12 @@ class Watches(NoShallowCopy):
         if self._groups.notified:
             self._groups.flush()
 
-    def _distribute_by_name(self, changes: list[Change], sequence: int) -> None:
+    def _distribute_by_name(self, changes: list[Change], first: int) -> None:
         ready = self._ready
-        for change in changes:
+        for sequence, change in enumerate(changes, first):
             for watcher in self._groups.index.find(change[CHANGED_KEY]):
                 if watcher.notify(sequence, change):
                     ready[watcher.id] = None
-            sequence += 1
 
     def _distribute_by_number(self, changes: list[Change], first: int) -> None:
         index, ready, directories = self._groups.index, self._ready, self._directories

@@ -22,6 +22,7 @@ ALL_BUT_ONE = kv.parse_rules('key_prefix "" { policy = "read" } key "web/0005" {
         {"start": "web/", "end": "x", "from_revision": 1000, "may_lag": True},
         {"prefix": "web/", "coalesce": True},
         {"prefix": "web/", "actor": "reader"},
+        {"prefix": "web/", "actor": "root"},
     ],
 )
 def test_another_watcher_of_a_deletion_costs_no_step_for_each_key(fields):
@@ -37,11 +38,26 @@ def test_another_watcher_of_a_deletion_costs_no_step_for_each_key(fields):
         def deliver():
             rig.hub.publish(rig.store.apply(kv.DeleteRange("web/"), index=1000, actor="root"))
             sizes = [len(batch.events) for batch in rig.hub.drain(0)]
-            assert sizes == [keys - ("actor" in fields)] * watchers
+            assert sizes == [keys - ("reader" in fields.values())] * watchers
 
         return lines_of(deliver)
 
     assert cost(20, 400) - cost(10, 400) == cost(20, 100) - cost(10, 100)
+
+
+def test_shared_events_respect_the_token_and_the_options_of_each_watch():
+    rig = Rig()
+    rig.do(kv.SetToken(kv.Token("reader", rules=ALL_BUT_ONE)))
+    rig.do(kv.SetToken(kv.Token("root", management=True)))
+    rig.do(kv.Configure(kv.Config(acl=kv.AclMode.DENY)))
+    options = {"actor": "root"}, {"actor": "reader"}, {"actor": "root", "keys_only": True}
+    ids = [rig.watch(prefix="web/", **each) for each in options]
+    for key in "web/0004", "web/0005":
+        rig.store.apply(kv.Put(key, key[-1].encode()), actor="root")
+
+    values = [[event.entry.value for event in rig.batch(id_).events] for id_ in ids]
+
+    assert values == [[b"4", b"5"], [b"4"], [b"", b""]]
 
 
 def test_watches_at_different_positions_share_their_events(monkeypatch):

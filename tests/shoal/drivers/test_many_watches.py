@@ -125,3 +125,27 @@ async def test_watches_that_close_while_they_wait_for_their_turn(cluster):
         await asyncio.sleep(1)
 
         assert await server.read(lambda replica: len(replica.watches)) == 0
+
+
+@virtual
+async def test_a_request_for_a_batch_that_arrives_after_the_watch_has_closed(cluster):
+    async with alone(kv.Replica()) as server:
+        async with server.watch(SPEC) as batches:
+            pass
+        await asyncio.sleep(1)
+
+        server._hub.ask(batches)
+
+        assert kv.decode_result(await server.submit(put("web/a")))
+        assert server._hub._asking == {}
+
+
+@virtual
+async def test_a_stopped_server_does_not_wait_for_its_loop(cluster):
+    async with alone(kv.Replica()) as server, server.watch(SPEC):
+        pass
+    start = asyncio.get_running_loop().time()
+
+    server._hub._wait_for_loop()
+
+    assert asyncio.get_running_loop().time() == start
