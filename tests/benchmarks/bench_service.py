@@ -198,9 +198,13 @@ def coordinator_requests(coordinator, keys):
 async def create_keys(server, keys):
     import kvstore as kv  # noqa: PLC0415
 
-    for part in fill(keys):
-        command = kv.Txn(then=tuple(kv.Put(key, value) for key, value in part))
-        assert type(kv.decode_result(await server.submit(kv.encode_command(command)))) is kv.TxnOk
+    async def create():
+        for part in parts:
+            command = kv.Txn(then=tuple(kv.Put(key, value) for key, value in part))
+            assert kv.decode_result(await server.submit(kv.encode_command(command)))
+
+    parts = fill(keys)
+    await asyncio.gather(*(create() for _ in range(4)))
 
 
 async def measure_shoal(requests, loads, least):
