@@ -138,7 +138,6 @@ class Connection(asyncio.Protocol, ABC):
             data = tls.receive(data)
         except ssl.SSLError as error:
             self._write_raw(tls.take())  # The alert tells the peer why.
-            self._tls = None
             advice = "" if self.is_ready else f"; {self._endpoint.security.advice}"
             self.fail("TLS failed", f"{error}{advice}")
             return b""
