@@ -185,7 +185,7 @@ class BaseDriver(ABC, Generic[_R]):
 
     def _enter(self, supervise: Coroutine[Any, Any, None]) -> None:
         task, self._is_open = asyncio.current_task(), True
-        self._block = task and Interruption(task)
+        self._block = None if task is None else Interruption(task)
         self._supervisor = asyncio.create_task(supervise)
 
     async def _entered(self) -> None:
