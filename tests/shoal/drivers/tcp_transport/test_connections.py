@@ -376,3 +376,38 @@ async def test_slow_attempts_at_many_addresses_are_not_cut_short(cluster, dns, m
         a.send("b", b"x")
 
         assert 8 <= await until(lambda: b.received) < 8.1
+
+
+@virtual
+async def test_a_window_that_shrinks_below_the_bytes_in_flight_does_not_block(cluster):
+    async with running("a") as a, running("b") as b:
+        a.send("b", bytes(1 << 20))
+        await until(lambda: b.received)
+        for pause in 0.3, 0:  # The second pong follows an idle horizon.
+            a._links["b"].tick()
+            await asyncio.sleep(pause)
+        a.send("b", bytes(10_000))
+        await asyncio.sleep(0.05)
+        a.send("b", b"next")
+
+        assert await until(lambda: b"next" in b.received) < 0.05
+
+
+@virtual
+async def test_the_connection_to_a_removed_peer_is_closed(cluster, caplog):
+    addresses = {"a": A, "b": B}
+    async with impostor(Greeting("b", "").encode()) as connections, running("a", addresses) as a:
+        a.send("b", b"x")
+        await asyncio.sleep(0.5)
+        del addresses["b"]
+
+        await until(lambda: connections[0].is_closed, 1)
+        assert not caplog.messages
+
+
+@virtual
+async def test_the_exit_during_a_handshake_logs_nothing(cluster, caplog):
+    async with impostor(b""), running("a") as a:
+        a.send("b", b"x")
+
+    assert not caplog.messages

@@ -93,6 +93,21 @@ def test_the_exit_leaves_no_task_or_connection_even_during_a_burst(run):
     run(main())
 
 
+@on_both_loops
+def test_sending_while_the_loop_closes_a_connection_raises_nothing(run, caplog):
+    async def main():
+        addresses = {"a": free_address(), "b": free_address()}
+        async with running("a", addresses) as a, running("b", addresses) as b:
+            await deliver(a, b)
+            a._links["b"]._stream.abort()
+            for _ in range(10):
+                a.send("b", b"lost")
+            await deliver(a, b, b"again")
+
+    run(main())
+    assert [each.message for each in caplog.records if "socket.send" in each.message] == []
+
+
 def test_the_class_loads_nothing_of_the_runtime():
     program = """
 import sys, shoal

@@ -166,11 +166,11 @@ async def test_a_wrong_certificate_is_reported_on_both_sides(cluster, caplog, fi
 
 @pytest.mark.slow
 @virtual
-async def test_replaced_files_are_used_also_after_chdir(cluster, files, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    relative = [Path(each).relative_to(tmp_path) for each in files["expired"]]
+async def test_replaced_files_are_used_also_after_chdir(cluster, files, monkeypatch):
+    monkeypatch.chdir(folder := Path(files["good"][0]).parent)
+    relative = [Path(each).name for each in files["expired"]]
     async with running("a", tls=relative) as a, running("b", tls=files["good"]) as b:
-        os.chdir(tmp_path.parent)
+        os.chdir(folder.parent)
         for new, old in zip(files["good"][1:], files["expired"][1:], strict=True):
             await attempt(a, 1)
             assert not b.received

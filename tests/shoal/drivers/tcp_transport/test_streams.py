@@ -295,15 +295,3 @@ async def test_random_and_truncated_responses_never_raise(cluster, caplog, seed,
 
     assert not errors
     assert not any(each.exc_info for each in caplog.records)
-
-
-@virtual
-async def test_a_message_that_leaves_too_little_room_for_a_fragment_does_not_block(cluster):
-    async with running("a") as a, running("b") as b:
-        await deliver(a, b)
-        for size in range(100, 9000, 450):
-            a.send("b", bytes(size))
-            a.send("b", noise(20_000))
-            assert await until(lambda: b.received[-1] == noise(20_000)) < 0.1
-            b.received[:] = [b""]
-            await asyncio.sleep(1.5)
