@@ -33,11 +33,11 @@ class Interruption:
     - The count has not risen since.
     """
 
-    __slots__ = ("_at_entry", "_at_request", "_is_active", "has_cancelled", "task")
+    __slots__ = ("_at_entry", "_at_request", "_has_cancelled", "_is_active", "task")
 
     def __init__(self, task: asyncio.Task[Any]) -> None:
         self.task = task
-        self.has_cancelled = False
+        self._has_cancelled = False
         self._is_active = True
         # Counts of cancellations. With at most `_at_request`, the message decides.
         self._at_entry = self._at_request = task.cancelling()
@@ -69,17 +69,17 @@ class Interruption:
             self._at_request = self._at_entry
 
     def _cancel(self, reason: str) -> None:
-        self._is_active, self.has_cancelled = False, self.task.cancel(_Reason(reason))
-        _OUTSTANDING[self.task] = _OUTSTANDING.get(self.task, 0) + self.has_cancelled
+        self._is_active, self._has_cancelled = False, self.task.cancel(_Reason(reason))
+        _OUTSTANDING[self.task] = _OUTSTANDING.get(self.task, 0) + self._has_cancelled
 
-    def prevent(self) -> None:
-        """Do not cancel the task from now on."""
+    def disarm(self) -> bool:
+        """Do not cancel the task from now on. Return whether that has already happened."""
         self._is_active = False
+        return self._has_cancelled
 
     def end(self, error: BaseException | None) -> bool:
         """Withdraw the cancellation. Return whether `error`, which ends the block, is only that."""
-        self._is_active = False
-        if not self.has_cancelled:
+        if not self.disarm():
             return False
         _OUTSTANDING[self.task] -= 1
         count = self.task.uncancel()

@@ -118,6 +118,12 @@ async def test_a_renamed_driver_names_the_members_in_its_log(cluster, caplog):
     assert warning.startswith("new: `initial` is ignored")
 
 
+@virtual
+async def test_a_server_with_discovery_gets_no_advice_about_its_name(cluster):
+    async with alone(initial=(), expect=3, announce=id) as server:
+        assert server.why_not_ready().endswith("through discovery")
+
+
 def test_the_help_of_raft_begins_with_the_state_machine():
     assert "raft.statemachine" in "\n".join(raft.__doc__.splitlines()[:4])
 

@@ -198,22 +198,16 @@ class RaftClient:
 
     async def _make(self, call: Call) -> None:
         reply: bytes | Exception
-        limit = timeouts.timeout(call.timeout)
         try:
-            async with limit:
+            async with timeouts.timeout(call.timeout):
                 reply = bytes(memoryview(await self._call(call.server, call.encode())))
             self._last_error = None
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
             self._last_error, reply = error, _as_reply(error)
         except asyncio.CancelledError:
-            # After a failed `TaskGroup` in `call`, the timeout may not recognise its cancellation.
-            if limit.expired() and not self._is_closed:
-                self._last_error = TimeoutError()
-                reply = _as_reply(self._last_error)
-            elif (task := asyncio.current_task()) is None or task.cancelling():
+            if (task := asyncio.current_task()) is None or task.cancelling():
                 raise
-            else:  # as gRPC does if its channel closes
-                reply = OSError("`call` raised CancelledError")
+            reply = OSError("`call` raised CancelledError")  # as gRPC does if its channel closes
         loop = self._own_loop()
         now, changes, refused_by = (
             loop.time(),

@@ -206,15 +206,13 @@ class BaseDriver(ABC, Generic[_R]):
         """Call `stop`. The transport must still be open, for the handover."""
         runner, block, self._block = self._started(), self._block, None
         cancellation = error if isinstance(error, asyncio.CancelledError) else None
-        if block is not None:
-            block.prevent()
-            if block.has_cancelled and block.task is asyncio.current_task():
-                try:
-                    await asyncio.sleep(0)  # The block may have ended before it saw the request.
-                except asyncio.CancelledError as raised:
-                    cancellation = cancellation or raised
-                if block.end(cancellation):
-                    cancellation = None  # It was the driver's own.
+        if block is not None and block.disarm() and block.task is asyncio.current_task():
+            try:
+                await asyncio.sleep(0)  # The block may have ended before it saw the request.
+            except asyncio.CancelledError as raised:
+                cancellation = cancellation or raised
+            if block.end(cancellation):
+                cancellation = None  # It was the driver's own.
         await self.stop()
         if runner.failure is not None:
             if cancellation is not None:

@@ -1,11 +1,11 @@
-"""A handled failure of a `TaskGroup` hides neither a driver's error nor a client's timeout."""
+"""A handled failure of a `TaskGroup` does not hide a driver's error."""
 
 import asyncio
 from contextlib import suppress
 
 import pytest
 
-from shoal.drivers import RaftClient, RequestError
+from shoal.drivers import RequestError
 from tests.support import groups_drivers
 from tests.support.cancellations import handle_a_failed_group
 from tests.support.raft_drivers import alone, idle, virtual
@@ -42,16 +42,10 @@ async def test_a_failure_during_the_cleanup_of_a_cancellation_does_not_swallow_i
 
 
 @virtual
-async def test_a_client_repeats_a_call_that_has_timed_out(cluster):
-    async def call(_, data):
-        if hanging:
-            hanging.pop()
-            await handle_a_failed_group()
-            await idle()
-        return await server.execute(data)
-
-    hanging = [True]
-    async with alone() as server, RaftClient(["a"], call, request_timeout=60) as client:
-        await server.ready()
-
-        assert await client.submit(b"1") == b"1"
+async def test_a_block_may_end_before_the_cancellation_or_receive_it_at_its_exit(cluster):
+    for prepare in (handle_a_failed_group, lambda: asyncio.sleep(0)):
+        with pytest.raises(OSError, match="the disk is full"):  # noqa: PT012
+            async with alone() as server:
+                await prepare()
+                server._runner.fail(OSError("the disk is full"))
+        await asyncio.sleep(1)  # No cancellation is left.

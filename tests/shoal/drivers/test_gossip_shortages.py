@@ -48,6 +48,17 @@ def test_accepting_pauses_while_no_descriptor_is_free(kind, monkeypatch, caplog)
     assert caplog.text.count("cannot accept a connection: [Errno") == 1
 
 
+def test_selectors_ignores_a_readiness_from_before_the_pause():
+    with closing(selectors_driver.Driver(Toy, id)) as driver, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(socket.socket, "accept", Mock(side_effect=OSError(errno.EMFILE, "")))
+        driver._accept()
+        resumes_at = driver._accept_at
+
+        driver._accept()
+
+        assert driver._accept_at == resumes_at
+
+
 def fail_threads(monkeypatch, *outcomes):
     """Make the next calls of `Thread.start` raise these errors; None lets one succeed."""
     start, left = threading.Thread.start, list(outcomes)
