@@ -114,7 +114,7 @@ async def test_a_server_is_added_and_removed_by_updating_the_addresses(cluster):
 
 
 @virtual
-async def test_gossip_discovery_supplies_the_addresses(cluster):
+async def test_gossip_discovery_supplies_the_addresses_and_rotates_the_shared_key(cluster, caplog):
     async def start(name, number):
         def on_members(members):
             addresses.update({it.name: (it.address[0], int(it.tags["port"])) for it in members})
@@ -133,8 +133,10 @@ async def test_gossip_discovery_supplies_the_addresses(cluster):
         )
         for context in transport.run(server), gossip.run(server), server:
             await stack.enter_async_context(context)
+        pool.append((gossip, security["keyring"]))
         return server
 
+    pool = []
     async with AsyncExitStack() as stack, asyncio.timeout(60):
         servers = [await start(name, number) for number, name in enumerate("abcd")]
         for server in servers:
@@ -142,6 +144,16 @@ async def test_gossip_discovery_supplies_the_addresses(cluster):
             await server.submit(b"1")
 
         assert await servers[0].read(value) == 4
+
+        gossip, term = pool[0][0], servers[0].status().term
+        gossip.call(gossip.agent.rotate_keys, OTHER_KEY)
+        await until(lambda: all(keyring.keys == (OTHER_KEY,) for _, keyring in pool))
+        for server in servers * 5:
+            await asyncio.wait_for(server.submit(b"1"), 1)
+            await asyncio.sleep(0.2)
+
+        assert servers[0].status().term == term
+        assert "TLS" not in caplog.text
 
 
 async def restart_under_load(servers, steps):
