@@ -42,22 +42,21 @@ def election(batch, seed):
             delays.append(reply.retry_after)
         return reply
 
-    async def write(client):
-        while True:  # All callers wake together.
-            await asyncio.sleep(-bench_crowd.now() % 0.5)
-            await client.submit(b"")
+    async def write(client, start):
+        await client.submit(b"")
+        await asyncio.sleep(start + 3.5 - bench_crowd.now())  # until no server has a leader
+        await client.submit(b"")
 
     async def main():
         await service.start()
         clients = [RaftClient(bench_crowd.NAMES, service.call, batch=batch) for _ in range(20)]
-        callers = [asyncio.create_task(write(each)) for each in clients * 32]
+        callers = [asyncio.create_task(write(each, bench_crowd.now())) for each in clients * 32]
         await asyncio.sleep(0.9)
-        service.cost = 0.0005
+        service.cost = 0.001
         service.cut_off.update(bench_crowd.NAMES)
-        await asyncio.sleep(2.5)
-        service.cut_off.clear()
         await asyncio.sleep(3)
-        assert not any(each.done() for each in callers)
+        service.cut_off.clear()
+        await asyncio.gather(*callers)
         return delays
 
     delays, service, remote.decode_reply = [], bench_crowd.Service(seed, 20), decode
