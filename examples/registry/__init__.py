@@ -5,7 +5,7 @@ Read the files in this order. The first six do no I/O, and `test_registry.py` si
     messages.py    the requests and replies
     member.py      the gossip that servers and agents share
     agent.py       keeps a host's services registered
-    catalogue.py   decides what the leader writes to the store
+    catalogue.py   decides what the servers write to the store
     server.py      replicates the store, and answers requests
     client.py      retries a request until a server answers
     udp.py         the socket, the clock and the signals

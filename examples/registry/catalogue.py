@@ -1,4 +1,4 @@
-"""Decides what the leader writes, so that the store lists exactly the live agents' services.
+"""Decides what the servers write, so that the store lists exactly the live agents' services.
 
 Each start of an agent has the session `AGENT/START_ID`, without a TTL. That session owns the keys
 `services/SERVICE/AGENT`, whose values are the instances' addresses. It also owns the key
@@ -55,7 +55,7 @@ def next_command(store: kv.Store, agent: Member, request: Register) -> kv.Comman
     address = request.address
     return kv.Txn(
         then=(
-            kv.Check(version_key, "flags", "<=", request.version),  # A later one may be under way.
+            kv.Check(version_key, "flags", "<=", request.version),  # Another server may be faster.
             kv.Put(version_key, b"", flags=request.version, owner=session),
             kv.Put(key, address.encode(), owner=session) if address else kv.Delete(key),
         )

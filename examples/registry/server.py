@@ -141,7 +141,7 @@ class Server(Member):
                 if self._sender(request, source, now):
                     self.machine.query(catch_up, now, context=(self._register, request, source))
             case messages.Forward(agent, registration) if source in self.announcements:
-                self._run(self._begin, registration, agent, now)
+                self._run(self._register, registration, agent, now)
             case Lookup():
                 self.machine.query(catch_up, now, context=(self._look_up, request, source))
             case Deploy() if len(self.gossip.members) == 1:
@@ -169,9 +169,11 @@ class Server(Member):
             return None
         if not (command := catalogue.next_command(self.replica.store, agent, request)):
             return Done()
-        if (leader := self.machine.raft.leader) and not self.is_leader:
-            # Rule 1: only the leader's member list counts. After a pause, this server's list is as
-            # old as the requests in its socket's buffer.
+        # Rule 1: the leader's member list decides which start owns a key. After a pause, a
+        # follower's list is as old as the requests in its socket's buffer.
+        entry = self.replica.store.get(catalogue.prefix(request.service) + source)
+        is_owner = entry and entry.owner == catalogue.session_of(agent)
+        if not (is_owner or self.is_leader) and (leader := self.machine.raft.leader):
             forward = messages.Forward(source, request, servers=self.servers)
             self.send(server_name(leader), messages.encode(forward))
             return None
