@@ -96,10 +96,22 @@ def _is_from_outside(error: BaseException) -> bool:
 def handled_exceptions(task: asyncio.Task[Any]) -> Iterator[BaseException]:
     """Yield the exceptions for which a suspended task is in a `finally`, `except` or `__aexit__`.
 
-    Only the garbage collector shows the exception that a suspended coroutine is handling.
+    Only the garbage collector shows the exception that a suspended coroutine is handling. The next
+    exception's `__context__` is no substitute: an enclosing handler replaces it, and `gather` can
+    drop it.
     """
-    coroutine: object = task.get_coro()
-    while coroutine is not None:
+    awaitable: object = task.get_coro()
+    while awaitable is not None:
         # `isinstance` would evaluate a lazy proxy among the coroutine's variables.
-        yield from (it for it in gc.get_referents(coroutine) if issubclass(type(it), BaseException))
-        coroutine = getattr(coroutine, "cr_await", None)
+        yield from (it for it in gc.get_referents(awaitable) if issubclass(type(it), BaseException))
+        awaitable = _awaited_by(awaitable)
+
+
+def _awaited_by(awaitable: object) -> object:
+    """Return the next link in a suspended task's chain of `await`s, or None."""
+    for name in ("cr_await", "ag_await", "gi_yieldfrom"):
+        if hasattr(awaitable, name):
+            return getattr(awaitable, name)
+    # `async for`, `anext` and a coroutine's `__await__` use wrappers that have no such attribute.
+    is_wrapper = type(awaitable).__module__ == "builtins" and hasattr(awaitable, "throw")
+    return gc.get_referents(awaitable)[0] if is_wrapper else None

@@ -408,7 +408,7 @@ LAYERS = (
     "process",
     *("testing", "visualise", "compat", "sync", "remote", "node", "coordination", "member", "serf"),
     *("etcd_api", "disk", "storage", "engine", "drivers", "metrics", "net", "parsing"),
-    *("platforms", "timeouts", "errors"),
+    *("platforms", "cancellation", "timeouts", "errors"),
 )
 
 

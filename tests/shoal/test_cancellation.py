@@ -71,7 +71,39 @@ async def after_a_timeout():
         await sleeping()
 
 
+async def rows():
+    yield await cleaning_up()
+
+
+async def in_a_generator():
+    async for _ in rows():
+        pass
+
+
+async def in_anext():
+    await anext(rows(), None)
+
+
+class Request:
+    """An awaitable that wraps a coroutine, as aiohttp's requests do."""
+
+    def __await__(self):
+        return cleaning_up().__await__()
+
+
+class Delegating:
+    def __await__(self):
+        yield from Request().__await__()
+
+
+async def in_an_awaitable():
+    await Delegating()
+
+
 WAITS = [
+    in_a_generator,
+    in_anext,
+    in_an_awaitable,
     sleeping,
     spinning,
     cleaning_up,

@@ -17,6 +17,7 @@ from sortedcontainers import SortedList
 
 from kvstore.state.tree import Records
 from shoal import timeouts
+from shoal.cancellation import handled_exceptions
 from shoal.compat import long_holds
 from shoal.coordination import signals
 from shoal.engine.loop import Loop
@@ -48,16 +49,23 @@ def test_the_collector_shows_the_exception_that_a_suspended_coroutine_handles():
         finally:
             await asyncio.sleep(0)
 
+    class Awaitable:
+        def __await__(self):
+            yield from clean_up().__await__()
+
+    async def generate():
+        yield await Awaitable()
+
     async def outer():
-        await clean_up()
+        await anext(generate(), None)
 
     async def main():
         task = asyncio.create_task(outer())
         await asyncio.sleep(0)
         task.cancel()
-        before = list(signals._handled(task))
+        before = list(handled_exceptions(task))
         await asyncio.sleep(0)
-        during = {type(each) for each in signals._handled(task)}
+        during = {type(each) for each in handled_exceptions(task)}
         with suppress(asyncio.CancelledError):
             await task
         return before, during
