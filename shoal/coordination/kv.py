@@ -179,9 +179,7 @@ class KeyValueAPI:
         then, other = (
             tuple(_claiming(each, checked) for each in branch) for branch in (operations, otherwise)
         )
-        command = Txn(when, then, other)
-        self._check_unit(command)
-        return expect(await self._backend.write(command), TxnOk)
+        return expect(await self._backend.write(Txn(when, then, other)), TxnOk)
 
     # --- watches
 

@@ -90,12 +90,12 @@ def test_a_block_that_blocks_the_loop_beyond_the_expiry_logs_an_error(caplog):
         lambda store: store.execute(kv.Create("a", ttl=30)),
         lambda store: store.execute(kv.SessionOpen(ttl=30)),
         lambda store: store.execute(kv.Txn(otherwise=(kv.Txn(then=(kv.Put("a", ttl=30),)),))),
-        lambda store: store.transact(kv.Put("a", ttl=30)),
     ],
 )
 def test_the_first_ttl_under_a_second_in_a_command_logs_a_warning(caplog, call):
     async def test(_, store):
         await store.put("b", b"", ttl=0.5)
+        await store.transact(shoal.txn.put("b", b"", ttl=0.5))
         await store.execute(kv.Txn(then=(kv.Put("c", ttl=1000), kv.Put("d"), kv.Get("d"))))
         assert not logged(caplog, logging.WARNING)
         await call(store)
