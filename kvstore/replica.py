@@ -104,6 +104,9 @@ class Replica(NoShallowCopy):
         changes a key has its own revision. Another `now` can expire sessions and their locks
         early, and causes a `RuntimeWarning`.
         """
+        if type(command) is not bytes and not isinstance(command, bytes | bytearray | memoryview):
+            found = type(command).__name__
+            raise TypeError(f"command must be bytes from encode_command, not {found}")
         if now != self._entry_time and (now < self._entry_time or index == self._entry_index):
             self._warn_of_time(index, now)
         else:

@@ -8,10 +8,11 @@ from random import Random
 import pytest
 
 import kvstore as kv
-import memberlist
-import raft
-import serfevents
+import memberlist.testing
+import raft.testing
+import serfevents.testing
 import vivaldi
+from kvstore.testing import NaiveStore
 from raft.groups import Groups
 from raft.sessions import RemoteClient
 from raft.statemachine import InlineStateMachine, MemoryStorage, RequestFailed
@@ -43,6 +44,11 @@ def outcomes(server, until):
         (vivaldi, lambda config: vivaldi.Client(config, rng=Random(1))),
         (raft, lambda config: raft.Raft("a", config, **START)),
         (raft, lambda config: alone(config=config)),
+        (memberlist, lambda config: memberlist.testing.Cluster(seed=1, config=config)),
+        (serfevents, lambda config: serfevents.testing.Cluster(seed=1, config=config)),
+        (raft, lambda config: raft.testing.Cluster(seed=1, config=config)),
+        (raft, lambda config: raft.testing.GroupCluster(1, config=config)),
+        (kv, NaiveStore),
         (kv, kv.Store),
         (kv, lambda config: kv.Store().upgrade(config)),
         (memberlist, lambda config: SerfAgent("a", None, config, **START)),
@@ -88,6 +94,17 @@ def test_only_a_command_of_the_store_is_referred_to_encode_command(call):
         call(kv.Get("a"))
     with pytest.raises(TypeError, match=r"must be bytes, not str(: encode the command)?$"):
         call("a")
+
+
+@pytest.mark.parametrize("command", [kv.Put("a"), "a"])
+def test_a_replica_refers_an_unencoded_command_to_encode_command(command):
+    with pytest.raises(TypeError, match="command must be bytes from encode_command, not"):
+        kv.Replica().apply(1, command, 0)
+
+
+def test_the_simulator_of_groups_refuses_a_config_as_its_settings():
+    with pytest.raises(TypeError, match="settings must be a Settings, not Config"):
+        raft.testing.GroupCluster(1, settings=raft.Config())
 
 
 def test_a_renamed_state_machine_names_the_members_in_its_log():

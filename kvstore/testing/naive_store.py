@@ -25,6 +25,7 @@ b'value'
 from __future__ import annotations
 
 from kvstore.acl.access import Acl
+from kvstore.applying.mistakes import check_config
 from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Rebase
 from kvstore.config import Config
@@ -47,6 +48,7 @@ class NaiveStore:
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
+        check_config(config)
         self.applied_index = 0
         self.clock = 0
         self._state = State(config)

@@ -17,6 +17,7 @@ from typing import Any
 
 from attrs import define, evolve, field, frozen
 
+from memberlist.arguments import check_type
 from memberlist.callbacks import check_not_coroutine, check_plain
 from memberlist.config import Config
 from memberlist.memberlist import Memberlist
@@ -184,6 +185,7 @@ class Cluster(Hosts):
             raise TypeError(f"disk must be a class or function that creates a disk, not {disk!r}")
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config.lan()
+        check_type(self.config, Config, "config")
         self.view = view
         check_plain(on_event, "on_event")
         self.on_event: Callable[[str, Any], object] | None = on_event

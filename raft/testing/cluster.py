@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import evolve
 
+from raft.arguments import check_type
 from raft.callbacks import check_not_coroutine
 from raft.codec import decode, encode
 from raft.config import Config
@@ -140,6 +141,7 @@ class Cluster(Network):
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
+        check_type(self.config, Config, "config")
         self._default_config = None if config else self.config
         self.view: Callable[[Any], Any] = lambda machine: _raft_of(view(machine))
         self.disks: dict[str, Disk] = {}

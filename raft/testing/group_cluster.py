@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from raft.arguments import check_type
 from raft.config import Config
 from raft.groups import (
     GroupOutput,
@@ -134,6 +135,8 @@ class GroupCluster(Network):
         detector: bool = True,
         **options: Any,
     ) -> None:
+        check_type(config, Config, "config")
+        check_type(settings, Settings, "settings")
         super().__init__(seed, latency=(0.001, 0.005), buffer=1024)
         self.watched = False
         self.events: list[tuple[str, Any]] = []

@@ -14,6 +14,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
+from serfevents.arguments import check_type
 from serfevents.callbacks import check_not_coroutine
 from serfevents.config import Config
 from serfevents.outputs import (
@@ -118,6 +119,7 @@ class Cluster(Network):
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config(snapshot=True)
+        check_type(self.config, Config, "config")
         self.news = news
         self.trace: list[tuple[float, str, Any]] = []
         self.messages = 0
