@@ -268,7 +268,8 @@ async def crowd(service, fault, route, clients, load, period):
             recovery = second
         if recovery > LIMIT or second - recovery >= STEADY:
             break
-    callers.check()
+    if recovery <= LIMIT:  # Otherwise, restarted servers may not have replayed their logs.
+        callers.check()
     waits = [end - start for _, start, end in callers.writes]
     waits += [now() - start for start in callers.waiting.values()]
     return inf if recovery > LIMIT else recovery, max(waits)
