@@ -5,7 +5,8 @@ slow consumer.
 
 Thousands of watches are served in slices, and the loop runs the consumers of one slice before the
 next begins. Commands pass between the slices. To keep writers from outrunning the watches, a
-command that passes must first complete a share of the delivery, in proportion to its changes.
+command that passes must first complete a share of the delivery, in proportion to its changes. The
+largest task since the watches last caught up owes nothing, whether it came first or later.
 """
 
 from __future__ import annotations
@@ -96,6 +97,7 @@ class WatchHub:
         self._due: float | None = None
         self._sequence = 0  # the store's number of changes after the last task
         self._passed = 0  # the changes that have passed since the watches last caught up
+        self._largest = 0  # the changes of the largest task since then, which `_passed` omits
         self._is_behind = False  # whether a batch had `more` since `_unpolled` was last empty
         runner.after_task = self._deliver
 
@@ -174,7 +176,7 @@ class WatchHub:
         """Deliver the changes of the last task, or the share that it owes."""
         before = self._sequence
         self._sequence, kept = self._watches._headroom()  # noqa: SLF001
-        is_passing = bool(self._unpolled)
+        changes, is_passing = max(0, self._sequence - before), bool(self._unpolled)
         if not is_passing:
             self._passed = self._passed if self._is_behind else 0
             self._is_behind = False
@@ -182,14 +184,15 @@ class WatchHub:
             ready = filter(self._asking.__contains__, self._watches.ready())
             self._unpolled.update(dict.fromkeys(ready))
         if is_passing or self._passed:
-            changes = max(0, self._sequence - before)
+            changes, self._largest = sorted((changes, self._largest))
             self._passed += changes
             # The allowance shrinks, so that a watch loses at most a quarter of the history.
             allowance = max(1, min(_PASSING_MAX, (kept // 4 - self._passed) // 8))
             owed = min(len(self._unpolled), -(-len(self._open) * changes // allowance))
             while owed := owed - self._slice(owed):
                 self._wait_for_loop()
-        elif self._unpolled:
+        else:
+            self._largest = changes
             self._slice(len(self._unpolled))
         self._schedule()
 

@@ -47,13 +47,16 @@ async def watchers(server, count, events, on_batch=lambda: None):
     return all_
 
 
+@pytest.mark.parametrize("is_delivering", [False, True])
 @virtual
-async def test_a_write_passes_the_delivery_of_a_deletion(cluster):
+async def test_a_write_passes_the_delivery_of_a_deletion(cluster, is_delivering):
     async with alone(kv.Replica()) as server:
         await fill(server, 300)
         served = []
         done = await watchers(server, 100, 300, lambda: served.append(1))
 
+        if is_delivering:
+            await execute(server, kv.Delete("web/0"))
         await execute(server, kv.DeleteRange("web/"))
         await server.submit(put("other"))
 
@@ -78,9 +81,9 @@ async def test_the_loop_runs_between_the_consumers_of_a_command_that_passes(clus
             served[turn] += 1
 
         tasks = []
-        await fill(server, 300)
-        done = await watchers(server, 30, 300, on_batch)
-        await execute(server, kv.Delete("web/0"))
+        await fill(server, 600)
+        done = await watchers(server, 30, 600, on_batch)
+        await execute(server, kv.DeleteRange("web/", limit=300))
         await execute(server, kv.DeleteRange("web/"))
         await asyncio.gather(done, *tasks)
 
