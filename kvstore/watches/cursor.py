@@ -8,9 +8,10 @@ not queued yet, the watch ends with a final batch of the kind "lost".
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
-from itertools import compress
-from operator import itemgetter
+from itertools import compress, repeat
+from operator import is_, is_not, itemgetter
 from typing import Final, TypeAlias
 
 import attrs
@@ -28,6 +29,8 @@ SCAN: Final = 4096
 _LOST: Final = -1
 
 _key: Final = itemgetter(CHANGED_KEY)
+_new: Final = itemgetter(NEW)
+_revision: Final = itemgetter(REVISION)
 
 Filter: TypeAlias = Callable[[Iterable[str]], list[str]] | None
 
@@ -192,15 +195,27 @@ class WatchCursor:
         kind = "delete" if change[NEW] is None else "put"
         return change[REVISION] >= (self.spec.from_revision or 0) and kind in self.spec.kinds
 
+    def _wanted(
+        self, sequences: list[int], changes: list[Change]
+    ) -> tuple[list[int], list[Change]]:
+        """Select as `_wants` does, but without a call for each change."""
+        start, kinds = self.spec.from_revision or 0, self.spec.kinds
+        if changes[0][REVISION] < start:
+            first = bisect_left(changes, start, key=_revision)
+            sequences, changes = sequences[first:], changes[first:]
+        if "put" in kinds and "delete" in kinds:
+            return sequences, changes
+        wanted = list(map(is_not if "put" in kinds else is_, map(_new, changes), repeat(None)))
+        return list(compress(sequences, wanted)), list(compress(changes, wanted))
+
     def _queue(self, sequences: list[int], changes: list[Change]) -> bool | None:
         """Queue the wanted `changes`; return whether all fit, or None if none is wanted.
 
         The cursor moves to the first change that does not fit.
         """
         spec, pending = self.spec, self.pending
-        if not (self._is_plain or (spec.kinds == BOTH and self._wants(changes[0]))):
-            wanted = list(map(self._wants, changes))
-            sequences, changes = list(compress(sequences, wanted)), list(compress(changes, wanted))
+        if not self._is_plain:
+            sequences, changes = self._wanted(sequences, changes)
         taken, capacity = 0, spec.pending_max * (2 if spec.coalesce else 1)
         while taken < len(changes):
             if self._is_full():

@@ -94,9 +94,9 @@ class WatchSpec:
             batch. A watch is idle if it has no pending events and has delivered none during the
             interval. The batch contains the revision up to which all changes were reported. The
             interval must be positive; None disables these periodic batches.
-        actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
-            keys that the token may not read are omitted. None selects the anonymous token, as in
-            `Store.query`. The special value `UNRESTRICTED` permits all keys. Always pass
+        actor: The accessor ID of the ACL token whose permissions apply to the watch. A batch omits
+            the keys that the token may not read when it is polled. None selects the anonymous
+            token, as in `Store.query`, and `UNRESTRICTED` permits all keys. Always pass
             `actor`: although the signature shows None, omitting it means `UNRESTRICTED`. That is
             deprecated, and `Watches.watch` warns of it if access control is enabled.
 

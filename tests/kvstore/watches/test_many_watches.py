@@ -21,6 +21,8 @@ ALL_BUT_ONE = kv.parse_rules('key_prefix "" { policy = "read" } key "web/0005" {
         {"prefix": "we", "previous": True},
         {"start": "web/", "end": "x", "from_revision": 1000, "may_lag": True},
         {"prefix": "web/", "coalesce": True},
+        {"prefix": "web/", "kinds": ("delete",)},
+        {"prefix": "web/", "kinds": ("delete", "put"), "from_revision": 1000, "may_lag": True},
         {"prefix": "web/", "actor": "reader"},
         {"prefix": "web/", "actor": "root"},
     ],
