@@ -90,7 +90,11 @@ class Keyring:
             ValueError: `key` is not 16, 24 or 32 bytes.
         """
         if not isinstance(key, bytes) or len(key) not in KEY_SIZES:
-            raise ValueError("an encryption key must be 16, 24 or 32 bytes")
+            found = len(key) if isinstance(key, bytes) else type(key).__name__
+            raise ValueError(
+                f"an encryption key must be 16, 24 or 32 bytes, not {found}:"
+                " decode a key in text form with `bytes.fromhex` or `base64.b64decode`"
+            )
         if self._position(key) is None:
             self.ring.append((key, _cipher(key)))
 

@@ -68,6 +68,14 @@ def test_keys_of_another_size_are_refused(key: bytes) -> None:
         Keyring([key])
 
 
+@pytest.mark.parametrize(("key", "found"), [("ab" * 16, "str"), (b"ab" * 32, "64")])
+def test_a_key_in_text_form_is_explained_but_not_shown(key: bytes, found: str) -> None:
+    with pytest.raises(ValueError, match=f"not {found}: .*bytes.fromhex") as raised:
+        Keyring([key])
+
+    assert "abab" not in str(raised.value)
+
+
 @given(st.binary(max_size=300), st.binary(max_size=20), st.sampled_from([0, 1]))
 def test_decryption_requires_the_same_associated_data(
     plaintext: bytes, aad: bytes, version: int
