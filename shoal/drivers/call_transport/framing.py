@@ -5,6 +5,10 @@
 A split message consists of two edges and the blocks between them, whose digest identifies it. With
 server IDs of up to 50 bytes, a retransmitted message differs only in its edges, which hold the
 commit index or the request ID. It therefore fills the gaps of earlier copies.
+
+Different messages can have equal blocks too, as when two followers forward the same command. Once
+the blocks are complete, they are therefore kept for all other edges that arrived with them. The
+next fragment with such edges completes its message. An earlier copy has none, and expires.
 """
 
 from __future__ import annotations
@@ -36,7 +40,10 @@ _URGENT_BYTES_MAX: Final = 1 << 20
 #: The records of one body; more than a full queue of urgent messages.
 _RECORDS_MAX: Final = 10_000
 
-_Key: TypeAlias = tuple[str, bytes]
+#: The head and the tail of a split message.
+_Edges: TypeAlias = tuple[bytes, bytes]
+#: The sender, the digest and, if the blocks are complete, the edges for which they are kept.
+_Key: TypeAlias = tuple[str, bytes, _Edges | None]
 
 
 class MalformedBody(ValueError):
@@ -146,6 +153,18 @@ class _Lane:
         return used
 
 
+class _Collected(NamedTuple):
+    """The time of the last fragment, the blocks by number, and the edges that came with them."""
+
+    at: float
+    blocks: dict[int, bytes]
+    edges: dict[_Edges, None]
+
+    @property
+    def memory(self) -> int:
+        return (len(self.blocks) + len(self.edges)) * (_BLOCK + _OVERHEAD)
+
+
 class Reassembler:
     """Restores the messages of all peers from bodies in any order.
 
@@ -157,13 +176,12 @@ class Reassembler:
     def __init__(self, bytes_max: int) -> None:
         self.size = 0
         self._bytes_max = bytes_max
-        # By sender and digest, the time of the last fragment and the blocks; oldest first.
-        self._incomplete: OrderedDict[_Key, tuple[float, dict[int, bytes]]] = OrderedDict()
+        self._incomplete: OrderedDict[_Key, _Collected] = OrderedDict()  # oldest first
 
     def receive(self, body: bytes, now: float, sender: str = "") -> Iterator[bytes]:
         """Yield the messages that a body completes, or raise `MalformedBody`.
 
-        `sender` separates the messages of peers that send equal blocks at the same time.
+        The messages of different `sender`s share no blocks.
         """
         if not body.startswith(MARKER):
             yield body
@@ -178,7 +196,7 @@ class Reassembler:
 
     def expire(self, before: float) -> None:
         """Drop the messages whose last fragment arrived before this time."""
-        for key in [key for key, (at, _) in self._incomplete.items() if at < before]:
+        for key in [key for key, each in self._incomplete.items() if each.at < before]:
             self._remove(key)
 
     def _add(self, fragment: bytes, now: float, sender: str) -> bytes | None:
@@ -188,29 +206,39 @@ class Reassembler:
                 f"a message of {count * _BLOCK} bytes exceeds the limit of {count_max * _BLOCK}:"
                 " give every server the same `payload_size_max`"
             )
-        key = sender, digest
-        blocks = self._remove(key) if key in self._incomplete else {}
+        if (kept := (sender, digest, (head, tail))) in self._incomplete:
+            return _join(head, self._remove(kept).blocks, tail)
+        key = sender, digest, None
+        _, blocks, edges = self._remove(key) if key in self._incomplete else _Collected(now, {}, {})
+        edges[head, tail] = None
         for number, at in enumerate(range(_FRAGMENT.size, len(fragment), _BLOCK), first):
             blocks[number] = fragment[at : at + _BLOCK]
-        if len(blocks) >= count:
-            message = b"".join([head, *(blocks[number] for number in sorted(blocks)), tail])
-            if sha256(memoryview(message)[_EDGE:-_EDGE]).digest() != digest:
-                raise MalformedBody("the fragments of a message do not match its digest")
-            return message
-        self._incomplete[key] = now, blocks
-        self.size += _memory(blocks)
+        if len(blocks) < count:
+            self._store(key, _Collected(now, blocks, edges))
+            return None
+        message = _join(head, blocks, tail)
+        if sha256(memoryview(message)[_EDGE:-_EDGE]).digest() != digest:
+            raise MalformedBody("the fragments of a message do not match its digest")
+        del edges[head, tail]
+        # Each counts in full, which limits the bytes that a few small fragments can yield.
+        for other in edges:
+            self._store((sender, digest, other), _Collected(now, blocks, {other: None}))
+        return message
+
+    def _store(self, key: _Key, collected: _Collected) -> None:
+        self._incomplete[key] = collected
+        self.size += collected.memory
         while self.size > self._bytes_max:
             self._remove(next(iter(self._incomplete)))
-        return None
 
-    def _remove(self, key: _Key) -> dict[int, bytes]:
-        _, blocks = self._incomplete.pop(key)
-        self.size -= _memory(blocks)
-        return blocks
+    def _remove(self, key: _Key) -> _Collected:
+        collected = self._incomplete.pop(key)
+        self.size -= collected.memory
+        return collected
 
 
-def _memory(blocks: dict[int, bytes]) -> int:
-    return (len(blocks) + 1) * (_BLOCK + _OVERHEAD)
+def _join(head: bytes, blocks: dict[int, bytes], tail: bytes) -> bytes:
+    return b"".join([head, *(blocks[number] for number in sorted(blocks)), tail])
 
 
 def _records(body: bytes) -> list[tuple[int, bytes]]:

@@ -86,6 +86,29 @@ def test_a_retransmission_with_other_edges_fills_the_gaps():
     assert unpack(pack([first])[::2] + pack([second])[1::2]) == [second]
 
 
+@given(st.lists(st.integers(1024, 5000), min_size=2, max_size=6), st.integers())
+def test_messages_with_equal_blocks_all_arrive_in_any_order(limits, seed):
+    messages = [b"%d" % sender + noise(10_000) for sender in range(len(limits))]
+    bodies = [
+        body for each in zip(messages, limits, strict=True) for body in pack(each[:1], each[1])
+    ]
+    Random(seed).shuffle(bodies)
+    receiver = Reassembler(1 << 30)
+    assert set(unpack(bodies, receiver)) == set(messages)
+    receiver.expire(1)
+    assert receiver.size == 0
+
+
+def test_fragments_with_many_edges_take_bounded_memory_and_yield_bounded_bytes():
+    copies = [pack([number.to_bytes(2) + noise(10_000)]) for number in range(200)]
+    firsts = [bodies[0] for bodies in copies]
+    receiver = Reassembler(50_000)
+    unpack(firsts[:20], receiver)
+    assert receiver.size > 20 * 256
+    assert sum(map(len, unpack(copies[0] + firsts[::-1], receiver))) <= 10_002 + 50_000
+    assert receiver.size <= 50_000
+
+
 def test_urgent_messages_overtake_the_others_without_starving_them():
     queue = SendQueue(1 << 30)
     queue.add(noise(5000))

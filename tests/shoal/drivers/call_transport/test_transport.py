@@ -43,6 +43,16 @@ async def test_requests_share_calls_and_survive_failed_ones(cluster):
         assert await follower.read(lambda blob: len(blob.data)) == 100
 
 
+@virtual
+async def test_followers_that_submit_the_same_large_command_need_no_retransmission(cluster):
+    async with Network(delay=0.001) as network:
+        _, *followers = await network.form()
+        async with asyncio.timeout(0.5):
+            results = await asyncio.gather(*(each.submit(noise(20_000)) for each in followers))
+        assert results == [checksum(noise(20_000))] * 2
+        assert await followers[0].read(lambda blob: len(blob.data)) == 40_000
+
+
 @pytest.mark.parametrize("fault", [refuse, ignore, cancel, idle])
 @virtual
 async def test_a_large_command_crosses_a_lossy_link_with_a_small_limit(cluster, fault):
