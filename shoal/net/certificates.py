@@ -10,6 +10,7 @@ Source: RFC 8446 (TLS 1.3).
 
 from __future__ import annotations
 
+import logging
 import ssl
 from collections.abc import Callable, Sequence
 from os import PathLike
@@ -18,6 +19,8 @@ from typing import Protocol, TypeAlias
 
 from memberlist.wire.security import Keyring
 from shoal.net.tls import TlsStream
+
+LOGGER = logging.getLogger("shoal.drivers")
 
 Files: TypeAlias = tuple[str | PathLike[str], str | PathLike[str], str | PathLike[str]]
 
@@ -119,15 +122,19 @@ class FileCertificates(Pair):
         self._files = tuple(Path(file).absolute() for file in files)  # unaffected by `os.chdir`
         self._state = self._look()
         self._contexts = self._read()
+        self._has_warned = False
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         """Return the inbound and outbound SSL contexts; reload them first if the files changed."""
         try:
             state = self._look()
             if state != self._state:
-                self._contexts, self._state = self._read(), state
-        except (OSError, ssl.SSLError):
-            pass  # the files are being replaced; the next connection checks again
+                self._contexts, self._state, self._has_warned = self._read(), state, False
+        except OSError as error:  # The files may be half replaced; the next connection checks.
+            if not self._has_warned:
+                self._has_warned = True
+                text = "tls: keeps the previous certificate until it can use %s: %s"
+                LOGGER.warning(text, ", ".join(map(str, self._files)), error)
         return self._contexts
 
     def _look(self) -> tuple[tuple[int, int], ...]:

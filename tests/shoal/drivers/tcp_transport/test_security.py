@@ -11,6 +11,7 @@ import pytest
 
 from memberlist import Keyring
 from shoal.drivers import TcpTransport
+from shoal.net.certificates import FileCertificates
 from tests.support.raft_drivers import Total, alone, virtual
 from tests.support.tcp_transports import (
     KEY,
@@ -177,6 +178,17 @@ async def test_replaced_files_are_used_also_after_chdir(cluster, files, monkeypa
             shutil.copy(new, old)
 
         await deliver(a, b)
+
+
+def test_a_certificate_that_is_replaced_without_its_key_is_reported_once(files, caplog):
+    certificates = FileCertificates(files["good"])
+    for count, source in enumerate(["expired", "another CA"], 1):
+        before = certificates.contexts()
+        os.replace(files[source][1], files["good"][1])  # noqa: PTH105
+        assert certificates.contexts() is certificates.contexts() is before
+        assert caplog.text.count("keeps the previous certificate") == count
+        os.replace(files[source][2], files["good"][2])  # noqa: PTH105
+        assert certificates.contexts() is not before
 
 
 @pytest.mark.slow
