@@ -47,6 +47,17 @@ def test_another_watcher_of_a_deletion_costs_no_step_for_each_key(fields):
     assert cost(20, 400) - cost(10, 400) == cost(20, 100) - cost(10, 100)
 
 
+def test_watchers_of_the_same_keys_keep_their_own_kinds_and_first_revision():
+    rig = Rig()
+    options = {"kinds": ("put",)}, {"kinds": ("delete",)}, {"from_revision": 4, "may_lag": True}
+    ids = [rig.watch(prefix="a/", **each) for each in options]
+
+    rig.do(kv.Put("a/1"), kv.Put("a/2"), kv.Delete("a/1"), kv.Put("a/3"), kv.Delete("a/2"))
+
+    revisions = [[event.revision for event in rig.batch(id_).events] for id_ in ids]
+    assert revisions == [[1, 2, 4], [3, 5], [4, 5]]
+
+
 def test_shared_events_respect_the_token_and_the_options_of_each_watch():
     rig = Rig()
     rig.do(kv.SetToken(kv.Token("reader", rules=ALL_BUT_ONE)))
