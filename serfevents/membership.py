@@ -121,6 +121,10 @@ class Membership:
         """The number of stored join and leave intents for members that are not known yet."""
         return len(self._early)
 
+    def unknown_leavers(self) -> list[str]:
+        """Return the members that peers report as left, and that this member has never known."""
+        return [name for name, intent in self._early.items() if intent.evidence == LEAVE]
+
     # --- memberlist's reports ----------------------------------------------------------------
 
     def joined(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:

@@ -29,6 +29,7 @@ from serfevents.history import History
 from serfevents.keys import LIST_KEYS, KeyManager
 from serfevents.keytext import decode_key, encode_key
 from serfevents.member_table import MemberTable
+from serfevents.membership import Membership
 from serfevents.outputs import (
     KeyChange,
     KeysAnswered,
@@ -54,13 +55,30 @@ _VERIFICATIONS: Final = (Stage.VERIFY_INSTALLED, Stage.VERIFY_USED)
 class KeyRotation:
     """Runs rotations of the gossip encryption key, at most one at a time."""
 
-    __slots__ = ("_core", "_history", "_is_waiting", "_manager", "_rotation", "_table", "_verified")
+    __slots__ = (
+        "_core",
+        "_history",
+        "_is_waiting",
+        "_manager",
+        "_membership",
+        "_rotation",
+        "_started_at",
+        "_table",
+        "_verified",
+    )
 
     def __init__(
-        self, core: Core, table: MemberTable, manager: KeyManager, history: History
+        self,
+        core: Core,
+        table: MemberTable,
+        manager: KeyManager,
+        history: History,
+        membership: Membership,
     ) -> None:
         self._core = core
         self._history = history
+        self._membership = membership
+        self._started_at = core.now
         self._is_waiting = False  # for the end of the first join
         self._table = table
         self._manager = manager
@@ -135,7 +153,10 @@ class KeyRotation:
         """Return the recent leavers. To wait for them would block a cluster with constant churn."""
         since = self._core.now - RECENTLY
         entries = filter(None, map(self._table.get, self._table.left))
-        return tuple(sorted(entry.member.name for entry in entries if entry.gone_at >= since))
+        names = [entry.member.name for entry in entries if entry.gone_at >= since]
+        if self._started_at > since:  # A state exchange does not say when a member left.
+            names += self._membership.unknown_leavers()
+        return tuple(sorted(names))
 
     def _answered(self, result: KeysAnswered, responders: Container[str]) -> None:
         """Start the next stage if `result` shows that all members completed the current stage.

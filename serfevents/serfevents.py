@@ -213,7 +213,7 @@ class SerfEvents:
         self._events = UserEvents(core, _after(recovered.event_clock))
         self._keys = Keys(core, self._incoming, keys)
         self._manager = KeyManager(core, table, self._queries)
-        self._rotation = KeyRotation(core, table, self._manager, self._history)
+        self._rotation = KeyRotation(core, table, self._manager, self._history, self._membership)
         self._conflicts = NameConflicts(core, table, self._queries, self._incoming, self._stop)
         self._incoming.internal[PING.removeprefix(INTERNAL_PREFIX)] = _answer_nothing
         self._handlers: dict[int, Callable[[bytes, str | Address | None], bool]] = {

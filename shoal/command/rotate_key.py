@@ -29,6 +29,9 @@ PAUSE = 1.0
 #: The number of members that are asked for failed members. One that has restarted knows none.
 WITNESSES_MAX = 8
 
+#: The number of members that have left that the warning names.
+NAMES_SHOWN = 20
+
 _PREFIX = "rotate-key-"
 
 
@@ -70,6 +73,7 @@ class _Rotation(Application):
         # The keys that the other members had before the rotation, and those that they used.
         self._installed: set[bytes] = set()
         self._primary: set[bytes] = set()
+        self._departed: list[str] = []
 
     def on_output(self, output: object) -> bool:
         if isinstance(output, (KeysAnswered, RotationStopped)) or (
@@ -118,8 +122,10 @@ class _Rotation(Application):
             self._installed = _of_others(listed.keys, machine.keys)
             self._primary = _of_others(listed.primary_keys, machine.keys[:1])
         member.call(machine.rotate_keys, key)
-        if not isinstance(end := await self._ends.get(), RotationStopped):
+        if isinstance(end := await self._ends.get(), RotationAdvanced):
+            self._departed = [name for name in end.departed if not name.startswith(_PREFIX)]
             return ""
+        assert isinstance(end, RotationStopped)
         cause = end.reason.partition("; ")[0]  # the advice is for programs
         return _explain(f"the stage {end.rotation.stage.value} failed: {cause}", end.result, member)
 
@@ -133,6 +139,10 @@ class _Rotation(Application):
         if not is_new:
             text = "warning: the members already used the last key. If that is the old key, it is"
             print(text, "still valid: run the command again with --key OLD,NEW", file=sys.stderr)
+        if left := self._departed:
+            shown = ", ".join(left[:NAMES_SHOWN]) + ", ..." * (len(left) > NAMES_SHOWN)
+            text = "warning: these members have left, and need the new key to return:"
+            print(text, printable(shown), file=sys.stderr)
         if failed:
             text = "warning: these failed members were left out, and need the new key to rejoin:"
             print(text, printable(", ".join(failed)), file=sys.stderr)

@@ -167,7 +167,7 @@ def test_the_command_says_what_it_changed(installed, given, change, warns, capsy
     assert ("already used the last key" in err) == ("the new key" not in out) == warns
 
 
-def test_failed_members_are_named_and_a_killed_run_is_not_awaited(capsys):
+def test_failed_and_departed_members_are_named_and_a_killed_run_is_not_awaited(capsys):
     async def story():
         async with node("member", key=OLD) as member:
             others = {"key": OLD, "join": [where(member)]}
@@ -180,7 +180,9 @@ def test_failed_members_are_named_and_a_killed_run_is_not_awaited(capsys):
             assert await rotate(member) == 0
 
     play(story)
-    assert capsys.readouterr().err.endswith("need the new key to rejoin: crashed\n")
+    *_, departed, failed = capsys.readouterr().err.splitlines()
+    assert departed.endswith("need the new key to return: gone")
+    assert failed.endswith("need the new key to rejoin: crashed")
 
 
 def test_join_tries_every_key():

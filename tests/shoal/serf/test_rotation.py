@@ -189,3 +189,17 @@ def test_a_rotation_does_not_name_a_member_that_left_long_ago():
     pool.fast_forward(3600)
 
     assert pool.rotate("n1").departed == ()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("delay", "departed"), [(0, ("n3",)), (3600, ())])
+def test_a_new_member_names_the_leavers_of_its_peers_in_its_first_hour(delay, departed):
+    pool = Pool()
+    pool.depart("n3")
+    pool.run(60)  # The gossip about the leave has ended.
+    pool.add("tool")
+    if delay:
+        pool.fast_forward(delay)
+    pool.join("tool", "n1")
+
+    assert pool.rotate("tool").departed == departed
