@@ -72,9 +72,16 @@ class Fanout:
         pack: Callable[[list[bytes]], bytes],
         send: Callable[[Node, bytes], None],
     ) -> None:
-        """Send the copies that fit in `budget` bytes; each packet costs `overhead` bytes more."""
+        """Send the copies that fit in `budget` bytes; each packet costs `overhead` bytes more.
+
+        Copies wait while messages of at least their priority are unsent. They could not keep up
+        with such a burst, and would delay the acks of a member on a slow link until its end.
+        """
         self.batches.sort(key=lambda batch: -batch.priority)
+        backlog = max(self.unsent.values(), default=-1)
         for batch in self.batches:
+            if batch.priority <= backlog:
+                break
             if not (batch.messages and batch.peers):
                 continue
             packet = pack(batch.messages)

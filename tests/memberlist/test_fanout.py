@@ -115,6 +115,27 @@ def test_a_round_exceeds_the_bytes_of_gossip_by_one_packet_at_most(size):
     assert 1400 * 2 < max(rounds) <= 1400 * 4
 
 
+def test_a_burst_costs_no_copies_until_all_of_it_has_been_sent():
+    a = sender(8)
+    for number in range(30):
+        a.broadcast(bytes([number]) * 460, 0.0, to_all=True)
+
+    packets = [len(of(Sent, next_round(a))) for _ in range(10)]
+
+    assert packets[:9] == [3] * 9
+    assert packets[9] > 3
+
+
+def test_a_burst_does_not_delay_the_copies_of_a_higher_priority():
+    a = sender(8)
+    for number in range(30):
+        a.broadcast(bytes([number]) * 460, 0.0, to_all=True)
+
+    a.broadcast(b"news", 0.0, priority=1, to_all=True)
+
+    assert len(receivers(run(a, 1.0), b"news")) == 8
+
+
 def test_copies_that_exceed_the_budget_for_long_are_dropped():
     a = sender(31, retransmit_mult=1)
     for number in range(30):
