@@ -8,7 +8,7 @@ import pytest
 
 import raft.sessions
 from raft import Drop, NotLeader, ProposalDropped
-from raft.sessions import RemoteClient, encode_reply
+from raft.sessions import Command, Register, RemoteClient, encode_reply, encode_request
 from raft.sessions.replies import Status, decode_reply
 from raft.statemachine import RequestCompleted
 from tests.manual import blocks
@@ -52,15 +52,42 @@ def test_an_invalid_retry_after_is_ignored(status, value):
     assert (reply.status, reply.retry_after) == (Status(status), 0)
 
 
-def test_the_guides_driver_sends_one_only_while_it_is_overloaded_and_has_no_leader():
-    def delay(leader, now):
-        return decode_reply(b"", code["refusal"](b"", NotLeader(), leader, now)).retry_after
+def guides_driver():
+    """Return a function that refuses a request as the guide does, and returns the retry-after."""
+
+    def delay(request, now, leader=None):
+        reply = code["refusal"](request, NotLeader(), leader, now)
+        return decode_reply(request, reply).retry_after
 
     (block,) = [each for each in blocks("how-to/driver.md", "python") if "retry_after" in each]
     exec(block, code := {})
+    return delay
 
-    assert [delay(None, call / 3000) for call in range(2001)] == [0] * 1999 + [13] * 2
-    assert (delay("a", 0.7), delay(None, 2)) == (0, 0)
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        [encode_request(Command(session, 1, 1, b"")) for session in range(1, 702)],
+        [encode_request(Register())] * 701,
+        [b"malformed"] * 701,
+    ],
+    ids=["commands", "registrations", "malformed"],
+)
+def test_the_guides_driver_sends_one_only_while_it_is_overloaded_and_has_no_leader(requests):
+    delay = guides_driver()
+
+    assert [delay(each, call / 3000) for call, each in enumerate(requests)] == [0] * 699 + [13] * 2
+    assert [delay(requests[-1], 0.7, leader) for leader in (None, "a")] == [13, 0]
+    assert delay(requests[0], 2) == 0
+
+
+def test_the_guides_driver_sends_none_to_a_few_busy_clients():
+    delay = guides_driver()
+    burst = [
+        Command(session, serial, 1, b"") for session in range(1, 21) for serial in range(1, 257)
+    ]
+
+    assert {delay(encode_request(each), call / 3000) for call, each in enumerate(burst)} == {0}
 
 
 # --- the client
