@@ -59,10 +59,11 @@ def load(root, packages):
 
 
 def has_only_moved_bases(change):
-    """Return whether a class keeps each base, although its internal module has changed."""
+    """Return whether a class keeps each base, if only in another module or indirectly."""
     if change.kind is not griffe.BreakageKind.CLASS_REMOVED_BASE:
         return False
-    return set(map(str, change.old_value)) <= set(map(str, change.obj.bases))
+    bases = {str(base) for each in (change.obj, *change.obj.mro()) for base in each.bases}
+    return set(map(str, change.old_value)) <= bases
 
 
 def breakages(old_root, new_root, modules):

@@ -30,13 +30,14 @@ def test_only_a_change_to_an_exported_name_breaks(
     assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"])) == is_breaking
 
 
-@pytest.mark.parametrize(("bases", "is_breaking"), [("Base", False), ("", True)])
+@pytest.mark.parametrize(("bases", "is_breaking"), [("Base", False), ("Sub", False), ("", True)])
 def test_a_base_class_may_move(tmp_path, bases, is_breaking):
     for root, listed in (("old", "Base"), ("new", bases)):
         (package := tmp_path / root / "demo").mkdir(parents=True)
         (package / f"{root}.py").write_text("class Base: ...\n")
         (package / "__init__.py").write_text(
-            f"from demo.{root} import Base\nclass Lock({listed}): ...\n__all__ = ['Lock']\n"
+            f"from demo.{root} import Base\nclass Sub(Base): ...\n"
+            f"class Lock({listed}): ...\n__all__ = ['Lock']\n"
         )
 
     assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"])) == is_breaking

@@ -82,7 +82,7 @@ class Stream:
             self._deadline = time.monotonic() + linger
             self.unsent.put(None)
 
-    def abort(self) -> None:
+    def _abort(self) -> None:
         """Make the reader and the writer stop waiting for the peer."""
         if self.connection is not None:
             with suppress(OSError):
@@ -233,7 +233,7 @@ class Driver(Generic[_M]):
     def _close_sockets(self) -> None:
         for stream in list(self._streams.values()):
             stream.finish()
-            stream.abort()
+            stream._abort()  # noqa: SLF001
         for thread in list(self._threads):
             thread.join()
         self._udp.close()
@@ -418,7 +418,7 @@ class Driver(Generic[_M]):
         self._put(partial(self._ended, number))
         while writer.is_alive() and not self._stopped.is_set():
             writer.join(TICK)
-        stream.abort()  # `close` no longer knows a stream that has ended.
+        stream._abort()  # noqa: SLF001 - `close` no longer knows a stream that has ended.
         writer.join()
         connection.close()
 
