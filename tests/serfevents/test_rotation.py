@@ -21,8 +21,8 @@ from serfevents import (
 from serfevents.keys import BATCH_MAX, RETRIES
 from serfevents.keytext import encode_key
 from serfevents.rotation import check_rotation
-from serfevents.wire.codec import encode_key_response
-from serfevents.wire.messages import FLAG_NO_BROADCAST, KeyResponse, Query
+from serfevents.wire.codec import encode_key_response, encode_leave
+from serfevents.wire.messages import FLAG_NO_BROADCAST, KeyResponse, LeaveIntent, Query
 from tests.serfevents.vocabulary import (
     Sent,
     Told,
@@ -592,3 +592,43 @@ def test_the_rotating_member_is_asked_again_if_its_own_keyring_is_slow() -> None
     a.keyring_changed(again.number, 0.0)
 
     assert len(only(drain(a), RotationAdvanced)) == 1
+
+
+def newcomer(**changes: int) -> SerfEvents:
+    """Return a member that was asked to rotate the key during its first join."""
+    made = machine(options={"keys": lambda: (OLD,)}, **changes)
+    made.join_begun(0.0, ignore_old=True)
+    drain(made)
+    made.rotate_keys(NEW, 0.0)
+    assert made.poll() is None
+    return made
+
+
+@pytest.mark.parametrize(("contacted", "reason"), [(0, "not reached"), (1, "exceeds the limit")])
+def test_a_waiting_rotation_stops_if_it_cannot_start_after_the_join(
+    contacted: int, reason: str
+) -> None:
+    made = newcomer(query_size_limit=128)
+    if contacted:
+        made.member_joined("b", address("b"), b"", b"\x01\x05\x02\x02\x05\x05", 1.0)
+
+    made.join_ended(contacted, 1.0)
+
+    (stopped,) = (it for it in iter(made.poll, None) if isinstance(it, RotationStopped))
+    assert reason in stopped.reason
+    assert made.rotation is None
+
+
+@pytest.mark.parametrize(("now", "departed"), [(0.0, ("gone",)), (4000.0, ())])
+def test_a_leaver_that_was_never_known_is_named_in_the_first_hour(
+    now: float, departed: tuple[str, ...]
+) -> None:
+    cluster = Cluster("a")
+    made = cluster.members["a"]
+    made.handle_timeout(now)
+    made.receive(encode_leave(LeaveIntent(5, "gone")), address("b"), now)
+
+    made.rotate_keys(NEW, now)
+    cluster.run(now)
+
+    assert cluster.events[-1] == RotationAdvanced(Rotation(NEW, Stage.DONE), departed)
