@@ -463,9 +463,9 @@ ResultOf: TypeAlias = OkT | AnswerTooLarge | Refusal
 if TYPE_CHECKING:  # With the default, a bare `Applied` is a complete annotation.
     from typing_extensions import TypeVar as DefaultedTypeVar
 
-    _Result_co = DefaultedTypeVar("_Result_co", covariant=True, default=Result)
+    _Result_co = DefaultedTypeVar("_Result_co", bound=Result, covariant=True, default=Result)
 else:
-    _Result_co = TypeVar("_Result_co", covariant=True)
+    _Result_co = TypeVar("_Result_co", bound=Result, covariant=True)
 
 
 def _events(changes: tuple[Change, ...]) -> tuple[Event, ...]:

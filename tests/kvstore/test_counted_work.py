@@ -82,6 +82,6 @@ def test_a_digest_hashes_only_the_ttls_and_sessions_that_changed():
         store.digest()
         store.apply(Put("a/00001", b"new", ttl=60_000), now=1)
         store.apply(SessionRenew((session,)))
-        return calls_of(store.digest).count("_hash")
+        return calls_of(store.digest).count("_plain")  # once for each row
 
     assert 0 < hashes(200) == hashes(20)
