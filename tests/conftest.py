@@ -78,7 +78,7 @@ LEFT_OUT = {
 
 # The default suite omits the runtime's tests, and the doctests of `shoal`, most of which are the
 # runtime's.
-RUNTIME = ("tests/runtime", "shoal")
+RUNTIME = ("tests/runtime/", "shoal/")
 
 # These need the extras `test` and `examples`, and the README installs only `test-toolkit`. The
 # default suite omits them, and the CI stage `extras` runs their quick tests.
@@ -200,7 +200,8 @@ class Omissions:
 
     def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
         name = Path(os.path.relpath(collection_path, config.rootpath)).as_posix()
-        return True if name in RUNTIME + NEEDS_EXTRAS or HELPER.fullmatch(name) else None
+        is_omitted = name.startswith(RUNTIME) or name in NEEDS_EXTRAS or HELPER.fullmatch(name)
+        return True if is_omitted else None
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
