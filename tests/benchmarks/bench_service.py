@@ -61,7 +61,7 @@ WRITES_MIN = {"kvstore-100k": 120_000}
 #: The number of keys that one command creates.
 FILL = 100
 #: The seconds that a cluster has for its measurements, and a follower to apply the last write.
-RUN_TIMEOUT, CATCH_UP_TIMEOUT = 600, 60
+RUN_TIMEOUT, CATCH_UP_TIMEOUT, STALL_TIMEOUT = 600, 60, 10
 PYSYNCOBJ = {
     "PySyncObj": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.002},
     "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
@@ -301,7 +301,9 @@ def pysyncobj_server(system, name, own, places, directory, loads, _):
         for _ in range(callers):
             send(time.monotonic())
         for _ in range(callers):
-            finished.acquire()
+            completed = len(latencies)
+            while not finished.acquire(timeout=STALL_TIMEOUT):
+                assert completed < (completed := len(latencies)), "writes have got no result"
         assert not errors, f"a write has failed with FAIL_REASON {errors[0]}"
         writes.append(len(latencies))
         return summary(latencies, start)
@@ -314,7 +316,7 @@ def pysyncobj_server(system, name, own, places, directory, loads, _):
     while not has_input():
         if server._isLeader() and is_first_leader(directory):
             for part in fill(keys):
-                server.create(part, sync=True)
+                server.create(part, sync=True, timeout=STALL_TIMEOUT)
             for job, callers, seconds in loads:
                 if job == "write":
                     measure(callers, WARM_UP)
@@ -406,6 +408,17 @@ def run_cluster(name, loads, system="shoal", checkout=ROOT, uvloop=None):
         return results
 
 
+def run_round(name, loads, system, *options):
+    """Return `run_cluster`'s results. If PySyncObj fails, say so, and give it a second cluster."""
+    try:
+        return run_cluster(name, loads, system, *options)
+    except SystemExit as failure:
+        if system not in PYSYNCOBJ:
+            raise
+        print(f"A round is repeated: {failure}", file=sys.stderr)
+    return run_cluster(name, loads, system, *options)
+
+
 # --- the report
 
 
@@ -467,7 +480,7 @@ def main(arguments=None):
             loads = [(job, each, options.seconds) for job in options.requests for each in callers]
             for system, cluster in clusters.items():
                 if KEYS[name] or system != "coordinator":
-                    for job, number, *figures in run_cluster(name, loads, *cluster):
+                    for job, number, *figures in run_round(name, loads, *cluster):
                         rows[name, job, number].setdefault(system, []).append(figures)
     report(list(clusters), rows)
 
