@@ -155,3 +155,14 @@ def test_many_ranges_are_found_among_many(seed: int) -> None:
 def any_range(rng: Random, numbers: int) -> WatchSpec:
     low, high = sorted(f"{rng.randrange(numbers):03}" for _ in range(2))
     return WatchSpec(start=low, end=high if rng.random() < 0.9 else None)
+
+
+def test_a_partial_prefix_is_found_until_its_last_watch_is_removed():
+    index, spec = WatchIndex("/"), WatchSpec(prefix="a/b")
+    for id_ in 1, 2:
+        index.add(id_, id_, spec)
+
+    index.remove(1, spec)
+    assert found(index, "a/bc") == [2]
+    index.remove(2, spec)
+    assert found(index, "a/bc") == []

@@ -211,3 +211,20 @@ def test_many_watches_report_what_the_history_has(seed, monkeypatch):
             check(rng.choice(list(open_)))
     for id_ in list(open_):
         check(id_)
+
+
+@pytest.mark.parametrize(
+    ("limits", "kept"),
+    [
+        ({"history_changes": 100}, 100),
+        ({"history_changes": 100, "history_bytes": 1 << 20}, 3),
+        ({"history_changes": 100, "history_age": 60_000}, 3),
+    ],
+)
+def test_a_limit_by_size_or_age_promises_only_the_changes_that_the_history_has(limits, kept):
+    rig = Rig(feature_level=4, **limits)
+    before, _ = rig.hub._headroom()
+
+    rig.do(kv.Put("a"), kv.Put("b"), kv.Put("c"))
+
+    assert rig.hub._headroom() == (before + 3, kept)

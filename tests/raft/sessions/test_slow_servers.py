@@ -318,6 +318,20 @@ def test_a_copy_that_ran_before_the_session_expired_completes_its_command():
     assert client.next_timeout() is None
 
 
+def test_a_command_that_is_cancelled_while_its_copy_is_awaited_is_not_sent_again():
+    client, original, copy = racing()
+    answer(client, original, SessionExpired(7, 2), 0.6)
+    (number,) = client._pending
+    client.cancel(number, 0.6)
+    drain(client)
+
+    assert answer(client, copy, NotLeader(), 0.7) == []
+
+    client.submit(b"next", 0.7)
+    (attempt,) = answer(client, *drain(client), SessionRegistered(8, ()), 0.7)
+    assert decode_request(attempt.data).payload == b"next"
+
+
 def test_a_lost_copy_makes_the_expiry_indeterminate():
     client, original, copy = racing()
     answer(client, original, SessionExpired(7, 2), 0.6)
