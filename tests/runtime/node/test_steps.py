@@ -9,7 +9,7 @@ import raft
 import shoal
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
-from kvstore.watches import cursor
+from kvstore.watches import events as shared
 from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
 from shoal.node.state import replica, steps
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -131,8 +131,8 @@ def test_a_reader_that_bypasses_the_gate_fails_the_test(longest, forcing_readers
 
 
 def test_a_watch_reads_each_change_of_a_large_deletion_once(longest, monkeypatch):
-    made, make_event = [], cursor.make_event
-    monkeypatch.setattr(cursor, "make_event", lambda *a, **k: made.append(1) or make_event(*a, **k))
+    made, make_event = [], shared.make_event
+    monkeypatch.setattr(shared, "make_event", lambda *a, **k: made.append(1) or make_event(*a, **k))
 
     async def story(cluster, nodes):
         async with shoal.connect(URL) as client:
