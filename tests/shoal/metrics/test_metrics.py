@@ -177,3 +177,13 @@ def test_a_boolean_is_rendered_as_a_number():
     page = render([gauge("up", "Up.", True), gauge("on", "On.", {"a": False}, "name")])
 
     assert page.splitlines()[2::3] == ["up 1", 'on{name="a"} 0']
+
+
+def test_a_scaled_distribution_is_a_copy_in_another_unit():
+    seconds = Distribution((), lambda: 0.0)
+    seconds.observe(2.0)
+
+    scaled = seconds.scaled(1000)
+
+    assert (scaled.count, scaled.sum, seconds.sum) == (1, 2000, 2)
+    assert [value for _, value in scaled._recent] == [2000]
