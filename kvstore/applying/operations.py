@@ -73,7 +73,7 @@ _SWITCHES: Final = ("keep_value", "force", "want_previous")
 
 def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901, PLR0911, PLR0912 (refusals)
     """Write a key."""
-    state = writer.state
+    state = writer if type(writer) is State else writer.state  # The property costs a call.
     key, value, flags = command.key, command.value, command.flags
     old = state.tree.records.get(key) if type(key) is str else None
     if old is None and (refusal := new_key_fault(key, state.config)) is not None:
