@@ -82,8 +82,8 @@ def encode_reply(
         outcome: The request's `RequestCompleted` or `RequestFailed`, or the `ProposalDropped` that
             `execute` raised.
         leader: The leader's ID, if the server knows it: `server.raft.leader`.
-        retry_after: The most seconds, up to 60, for which the client should call no server. It is
-            sent only if the request was not executed and may be retried.
+        retry_after: The client's longest pause, in seconds up to 60. It is sent
+            only if the request was not executed and may be retried.
 
     Raises:
         TypeError: `outcome` is not an outcome of `execute`.
