@@ -1,4 +1,4 @@
-"""Measure how CPU time and memory grow when a workload grows from n to 10 n items.
+"""Measure how CPU time and memory grow when a workload grows from n / 10 to n items.
 
 `python -m tests.benchmarks.bench_growth` prints the manual's table. Pass words from row names to
 select rows. Each measurement runs in a separate process and calls the store, state machine or queue
@@ -283,7 +283,7 @@ def members(count: int) -> Job:
     return work
 
 
-#: Row name -> the function that prepares the job, and n.
+#: Row name -> the function that prepares the job, and the smaller size.
 ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
     "write n keys": (keys_written, 100_000),
     "read n keys, singly and as one range": (keys_read, 100_000),
@@ -331,14 +331,14 @@ def measured(name: str, count: int, repeats: int) -> tuple[float, float]:
 
 def rows(chosen: list[str], repeats: int) -> Iterator[str]:
     """Yield the table, line by line."""
-    yield "| job | n | s | MiB | 10 n: s | MiB | time ratio |"
-    yield "|---|---|---|---|---|---|---|"
+    yield "| job | n | s | MiB | time ratio |"
+    yield "|---|---|---|---|---|"
     for name, (_, count) in ROWS.items():
         if chosen and not any(word in name for word in chosen):
             continue
         small, large = (measured(name, size, repeats) for size in (count, 10 * count))
-        figures = f"{small[0]:.2f} | {small[1]:.0f} | {large[0]:.2f} | {large[1]:.0f}"
-        yield f"| {name} | {count:,} | {figures} | {large[0] / small[0]:.0f} |"
+        figures = f"{large[0]:.2f} | {large[1]:.0f}"
+        yield f"| {name} | {10 * count:,} | {figures} | {large[0] / small[0]:.0f} |"
 
 
 def main() -> None:
