@@ -143,13 +143,17 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
     Raises:
         ConsulError: The token is invalid, has expired, or is not valid yet.
     """
-    wrong: Exception = ValueError("no known key successfully validated the token signature")
+    try:
+        algorithm = jwt.get_unverified_header(token).get("alg")
+    except jwt.PyJWTError as error:
+        raise _denied(str(error)) from None
+    if algorithm not in settings.algorithms:
+        raise _denied("The specified alg value is not allowed")
     for key in keys:
         try:
             claims: dict[str, Any] = jwt.decode(
                 token,
-                key,
-                algorithms=list(settings.algorithms),
+                jwt.Key.load(key, algorithm),
                 audience=settings.audiences or None,
                 issuer=settings.issuer or None,
                 leeway=settings.skew,
@@ -157,11 +161,10 @@ def verify(token: str, keys: Iterable[Any], settings: Settings) -> dict[str, Any
         except (jwt.InvalidSignatureError, jwt.InvalidKeyError, TypeError, OverflowError):
             continue  # another key may match
         except jwt.PyJWTError as error:
-            wrong = error
-            break
+            raise _denied(str(error)) from None
         _check_times(claims, settings)
         return claims
-    raise _denied(str(wrong))
+    raise _denied("no known key successfully validated the token signature")
 
 
 def _check_times(claims: dict[str, Any], settings: Settings) -> None:

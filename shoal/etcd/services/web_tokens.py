@@ -43,20 +43,20 @@ class SigningKey:
     """
 
     def __init__(self, options: JwtOptions) -> None:
-        self._method = method = options.sign_method
-        algorithm, is_symmetric = jwt.get_algorithm_by_name(method), method.startswith("HS")
+        method = options.sign_method
         option = f"priv-key={options.private_key}"
         try:
-            self._private: Any = algorithm.prepare_key(Path(options.private_key).read_bytes())
+            self._private = jwt.Key.load(Path(options.private_key).read_bytes(), method)
             probe = self.sign({"exp": 0})
-            self._public: Any = self._private if is_symmetric else self._private.public_key()
-            if options.public_key and not is_symmetric:
-                option = f"pub-key={options.public_key}"
-                data = Path(options.public_key).read_bytes()
-                if b"BEGIN CERTIFICATE" in data:
-                    self._public = x509.load_pem_x509_certificate(data).public_key()
-                else:
-                    self._public = algorithm.prepare_key(data)
+            public: Any = self._private.prepared
+            if not method.startswith("HS"):
+                public = public.public_key()
+                if options.public_key:
+                    option = f"pub-key={options.public_key}"
+                    public = Path(options.public_key).read_bytes()
+                    if b"BEGIN CERTIFICATE" in public:
+                        public = x509.load_pem_x509_certificate(public).public_key()
+            self._public = jwt.Key.load(public, method)
             self.verify(probe)
         except OSError as error:
             raise CannotStart(f"--auth-token: cannot read {option}: {error.strerror}") from error
@@ -73,7 +73,7 @@ class SigningKey:
 
     def sign(self, claims: dict[str, Any]) -> str:
         """Return a token with the given claims."""
-        return jwt.encode(claims, self._private, self._method)
+        return jwt.encode(claims, self._private)
 
     def verify(self, token: str) -> dict[str, Any]:
         """Return the claims of a token, whether or not the token has expired.
@@ -81,7 +81,7 @@ class SigningKey:
         Raises:
             jwt.PyJWTError: The token is invalid, for example because its signature is wrong.
         """
-        return jwt.decode(token, self._public, [self._method], {"verify_exp": False})
+        return jwt.decode(token, self._public, options={"verify_exp": False})
 
 
 class WebTokens(Tokens):

@@ -46,7 +46,7 @@ def token(key: Any = KEY, algorithm: str = "RS256", name: str = "k1", **changes:
     now = int(time.time())
     claims = {"aud": "consul.io", "iat": now, "nbf": now, "exp": now + 600, "nomad_service": "web"}
     claims = {claim: value for claim, value in (claims | changes).items() if value is not None}
-    return jwt.encode(claims, key, algorithm, {"kid": name})
+    return jwt.encode(claims, key and jwt.Key.load(key, algorithm), algorithm, {"kid": name})
 
 
 CONFIG = {
@@ -99,6 +99,19 @@ def test_a_token_that_breaks_any_rule_is_refused(changes: dict[str, Any]) -> Non
     assert verify(token(iss="nomad"), settings.keys, settings)
     with pytest.raises(ConsulError, match="Permission denied"):
         verify(token(**{"iss": "nomad", **changes}), settings.keys, settings)
+
+
+def test_a_key_verifies_only_the_allowed_algorithms_of_its_kind() -> None:
+    curve = ec.generate_private_key(ec.SECP256R1())
+    keys = {"JWTValidationPubKeys": [public(curve), public(KEY)]}
+    settings = read_settings(CONFIG | keys | {"JWTSupportedAlgs": ["ES256", "PS256"]})
+
+    assert verify(token(KEY, "PS256"), settings.keys, settings)
+    assert verify(token(curve, "ES256"), settings.keys[::-1], settings)
+    with pytest.raises(ConsulError, match="alg value is not allowed"):
+        verify(token(KEY, "RS256"), settings.keys, settings)
+    with pytest.raises(ConsulError, match="Permission denied"):
+        verify("no token", settings.keys, settings)
 
 
 def test_an_unexpected_audience_is_rejected() -> None:

@@ -29,8 +29,8 @@ def test_a_server_signs_with_the_configured_key(tmp_path):
         client("Auth/UserGrantRole", user="root", role="root")
         client("Auth/AuthEnable")
         token = client("Auth/Authenticate", name="root", password="password").token
-        key = jwt.get_algorithm_by_name("ES256").prepare_key(Path(files["key_file"]).read_bytes())
-        assert jwt.decode(token, key.public_key(), ["ES256"])["username"] == "root"
+        key = jwt.Key.load(Path(files["key_file"]).read_bytes(), "ES256").prepared.public_key()
+        assert jwt.decode(token, jwt.Key.load(key, "ES256"))["username"] == "root"
         root = Client(server, token=token)
         root("Auth/RoleAdd", name="other")
         root("KV/Put", key=b"a")
