@@ -337,12 +337,16 @@ def test_long_pauses_limit_the_traffic_but_delay_no_change():
         cluster.run(10)
         assert "n4:81" in cluster.listed("web"), "a change is late"
 
-        cluster.pause("n5")
-        cluster.fast_forward(100)
-        assert "n5:80" not in cluster.listed("web"), "an instance that has ended is listed"
-        cluster.resume("n5")
-        cluster.run(10)
-        assert "n5:80" in cluster.listed("web"), "a live instance is missing"
+        for seconds in 12, 100:
+            sent.clear()
+            while not any(b"Register" in data for data in sent):  # It then waits 25 s or more.
+                cluster.fast_forward(1)
+            cluster.pause("n5")
+            cluster.fast_forward(seconds)
+            assert "n5:80" not in cluster.listed("web"), "an instance that has ended is listed"
+            cluster.resume("n5")
+            cluster.run(10)
+            assert "n5:80" in cluster.listed("web"), "a live instance is missing"
 
 
 def test_a_broken_link_to_any_server_delays_no_change():

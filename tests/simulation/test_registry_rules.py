@@ -161,7 +161,7 @@ BUGS = {
         "kv.DeleteRange(prefix(request.service))",
         changes,
     ),
-    "versions do not rise": ((Agent, "_renew", "version=version"), "version=0", delays),
+    "versions do not rise": ((Agent, "_renew", "version=self._version"), "version=0", delays),
     "an agent keeps to one server": ((Agent, "_send_round", "_turn += 1"), "_turn += 0", links),
     "a change waits for a long pause": (
         (Agent, "tick", "if self._unconfirmed"),
@@ -169,7 +169,11 @@ BUGS = {
         pauses,
     ),
     "idle agents never slow down": ((Agent, "tick", "if self._unconfirmed"), "if True", pauses),
-    "a refuted death is not repaired": ((Agent, "tick", "self._renew(now)"), "pass", pauses),
+    "a refuted death is not repaired": (
+        (Agent, "tick", "self._renew(set(self.registrations), now)"),
+        "pass",
+        pauses,
+    ),
     "a new start gets no time": (
         (catalogue.Reaper, "ended", "HANDOVER if"),
         "0 if",
