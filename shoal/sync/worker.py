@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 from shoal.coordination.queue import Job
 from shoal.coordination.worker import Worker, WrongHandler, check_handler
 from shoal.engine.latch import Latch
+from shoal.errors import NotRunning
 from shoal.sync.blocking import BlockingWrapper
 
 #: Seconds between two checks of `stop`. A signal handler that sets an `Event` can deadlock with a
@@ -31,6 +32,7 @@ class HandlerThreads:
         self._worker, self._handler = worker, handler
         self._calls: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()
         self._stopping = Latch()
+        self._not_running: NotRunning | None = None
 
     def work(self, wrapper: BlockingWrapper[Any], stop: threading.Event) -> None:
         """Run the worker on the background thread, and wait until it has stopped."""
@@ -38,7 +40,7 @@ class HandlerThreads:
         tasks: list[asyncio.Task[None]] = []
 
         async def run() -> None:
-            tasks.append(asyncio.create_task(self._worker.run(self._run, self._stopping.wait)))
+            tasks.append(asyncio.create_task(self._run_worker()))
             while not tasks[0].done() and not stop.is_set():
                 await asyncio.wait(tasks, timeout=POLL_INTERVAL)
             if tasks[0].done():  # After a stop, `finish` cannot report its error.
@@ -61,6 +63,14 @@ class HandlerThreads:
             finally:
                 for _ in range(concurrency):
                     self._calls.put(None)
+        if self._not_running is not None:
+            raise self._not_running
+
+    async def _run_worker(self) -> None:
+        try:
+            await self._worker.run(self._run, self._stopping.wait)
+        except NotRunning as error:  # A stop can cancel the call that awaits this task.
+            self._not_running = error
 
     async def _run(self, job: Job) -> None:
         done, errors = Latch(), list[BaseException]()
