@@ -25,6 +25,7 @@ RELEASES = {
     "1.3.0": "13f7bdda",
     "1.4.0": "8eab9d8a",
     "1.5.0": "f4827dc6",
+    "1.6.0": "216712b7",
 }
 LAST = list(RELEASES)[-1]
 
