@@ -11,30 +11,29 @@ from pathlib import Path
 from aiohttp import web
 
 import kvstore as kv
-from memberlist import Keyring
+from memberlist import Address, Keyring
 from serfevents import Member
 from shoal import DriverCoordinator, StoreLimits
 from shoal.disk import LogDirectory
-from shoal.drivers import GossipDiscovery, RaftDriver
+from shoal.drivers import GossipDiscovery, RaftDriver, TcpTransport
 
 if not __package__:
     sys.exit("Run `python -m examples.service.server --help` in the root of the checkout.")
 
 from .front import lock_routes, operator_routes, report_failures, store_routes
 from .tls import context
-from .transport import Address, Transport
 
 
 async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     """Run until `stop` is set."""
     (host, port), secrets = options.address, options.secrets
-    peers = [context(secrets, "server", "server", listens=listens) for listens in (True, False)]
-    transport = Transport((host, port + 1), *peers)
+    keyring = Keyring([(secrets / "gossip").read_bytes()])
+    peers: dict[str, Address] = {}
+    transport = TcpTransport(peers, keyring=keyring, listen=(host, port + 1))
 
     def on_members(members: tuple[Member, ...]) -> None:
-        transport.addresses |= {m.name: (m.address[0], m.address[1] + 1) for m in members}
+        peers.update({m.name: (m.address[0], m.address[1] + 1) for m in members})
 
-    keyring = Keyring([(secrets / "gossip").read_bytes()])
     gossip = GossipDiscovery((host, port), options.seeds, keyring=keyring, on_members=on_members)
     server = RaftDriver(
         kv.Replica(),
@@ -45,7 +44,6 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         announce=gossip.announce,
         backup=options.restore and options.restore.read_bytes,
     )
-    transport.on_message = server.receive
     store = DriverCoordinator(server, limits=StoreLimits(), grace=25)
     front = web.Application(middlewares=[report_failures])
     front.add_routes([*store_routes(server), *lock_routes(store)])
@@ -53,7 +51,7 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     # Without the cancellation, an overloaded server would work for clients that have left.
     site = web.AppRunner(front, access_log=None, shutdown_timeout=1, handler_cancellation=True)
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
-        await stack.enter_async_context(transport)
+        await stack.enter_async_context(transport.run(server))
         await stack.enter_async_context(gossip.run(server))
         await site.setup()
         stack.push_async_callback(site.cleanup)

@@ -3,8 +3,8 @@
     python -m tests.benchmarks.bench_groups [PART...] [--groups 1000] [--rounds 3] [--speed 1]
     python -m tests.benchmarks.bench_groups many --old 1.2.0 1.3.0
 
-Every host has a replica of every group, default timeouts, a `LogDirectory`, and the TCP transport
-of `examples/service`. The callers run in the hosts' processes, and write 256 bytes to a counter.
+Every host has a replica of every group, default timeouts, a `LogDirectory`, and a `TcpTransport`.
+The callers run in the hosts' processes, and write 256 bytes to a counter.
 Except under overload, they repeat a write that has failed.
 
 idle: The hosts create the groups in turn, which spreads the leaders, and write once to each. After
@@ -54,9 +54,8 @@ from statistics import median
 from subprocess import PIPE
 
 import shoal
-from examples.service.transport import Transport
 from shoal.disk import LogDirectory
-from shoal.drivers import GroupsDriver, RequestError
+from shoal.drivers import GroupsDriver, RequestError, TcpTransport
 from tests.benchmarks.bench_service import COMMAND, ROOT, WARM_UP, Total, run_cluster, summary
 from tests.support.groups_model import Model, Timed, goodput
 from tests.support.ports import free_port
@@ -186,10 +185,9 @@ async def serve(name, ports, folder, cost):
 
     logging.basicConfig(level=logging.ERROR)
     addresses = {each: ("127.0.0.1", port) for each, port in ports.items()}
-    transport = Transport(addresses[name], None, None)
+    transport = TcpTransport(addresses, plaintext=True)
     host = GroupsDriver(make, name, LogDirectory(f"{folder}/{name}"), send=transport.send)
-    transport.addresses, transport.on_message = addresses, host.receive
-    async with transport, host:
+    async with transport.run(host), host:
         jobs = Jobs(host)
         while line := await asyncio.to_thread(sys.stdin.readline):
             job, *arguments = json.loads(line)

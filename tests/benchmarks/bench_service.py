@@ -16,13 +16,12 @@ Shoal has default settings and a `LogDirectory`, which it syncs before it answer
 journal file that it does not sync, and no linearizable reads. `--systems` has:
 
     shoal, shoal-tls      `TcpTransport`, without and with TLS
-    example, example-tls  the transport of `examples/service`
     aiohttp, grpc         a `CallTransport` of `examples/transports`
     coordinator           `shoal`, with `put` and `get` of a `DriverCoordinator`; not the counter
     PySyncObj             short timers, for throughput
     PySyncObj-unbatched   no batches, for latency; quote the higher of PySyncObj's two rates
 
-`--baseline` adds `example` on another checkout. `--uvloop` adds `shoal` on uvloop and the given
+`--baseline` adds `shoal` on another checkout. `--uvloop` adds `shoal` on uvloop and the given
 interpreter, which needs uvloop and Shoal's dependencies.
 
 Each round starts a new cluster for each workload and system in turn, creates the keys, and measures
@@ -36,7 +35,6 @@ import asyncio
 import json
 import os
 import select
-import ssl
 import subprocess
 import sys
 import tempfile
@@ -67,7 +65,7 @@ PYSYNCOBJ = {
     "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
 }
 CALL_TRANSPORTS = ("aiohttp", "grpc")
-SYSTEMS = ("shoal", "shoal-tls", "example", "example-tls", "coordinator", *CALL_TRANSPORTS)
+SYSTEMS = ("shoal", "shoal-tls", "coordinator", *CALL_TRANSPORTS)
 
 
 class Total:
@@ -118,19 +116,6 @@ def workload(name):
 # --- Shoal
 
 
-def example_transport(address, tls):
-    from examples.service.transport import Transport  # noqa: PLC0415
-
-    if not tls:
-        return Transport(address, None, None)
-    contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    for context in contexts:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
-        context.load_verify_locations(tls[0])
-        context.load_cert_chain(*tls[1:])
-    return Transport(address, *contexts)
-
-
 @asynccontextmanager
 async def running(application, own, places, directory, system="shoal", tls=None):
     from shoal import drivers  # noqa: PLC0415
@@ -139,20 +124,14 @@ async def running(application, own, places, directory, system="shoal", tls=None)
     create = partial(drivers.RaftDriver, application, own, LogDirectory(directory), initial=places)
     addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
     async with AsyncExitStack() as stack:
-        if system.startswith("example"):
-            transport = example_transport(addresses[own], tls)
-            server = create(send=transport.send)
-            transport.addresses, transport.on_message = addresses, server.receive
-            await stack.enter_async_context(transport)
+        if system in CALL_TRANSPORTS:
+            example = import_module(f"examples.transports.over_{system}")
+            opening = example.open_transport(own, {place: place for place in places})
+            transport = await stack.enter_async_context(opening)
         else:
-            if system in CALL_TRANSPORTS:
-                example = import_module(f"examples.transports.over_{system}")
-                opening = example.open_transport(own, {place: place for place in places})
-                transport = await stack.enter_async_context(opening)
-            else:
-                transport = drivers.TcpTransport(addresses, tls=tls and (*tls,), plaintext=not tls)
-            server = create(send=transport.send)
-            await stack.enter_async_context(transport.run(server))
+            transport = drivers.TcpTransport(addresses, tls=tls and (*tls,), plaintext=not tls)
+        server = create(send=transport.send)
+        await stack.enter_async_context(transport.run(server))
         yield await stack.enter_async_context(server)
 
 
@@ -470,7 +449,7 @@ def main(arguments=None):
     if options.baseline:
         if not (options.baseline / "shoal").is_dir():
             parser.error(f"{options.baseline} is not a checkout of Shoal")
-        clusters["baseline"] = "example", options.baseline.resolve()
+        clusters["baseline"] = "shoal", options.baseline.resolve()
     if options.uvloop:
         clusters["uvloop"] = "shoal", ROOT, options.uvloop
     rows = defaultdict(dict)

@@ -8,10 +8,9 @@ from math import inf
 
 import kvstore as kv
 import shoal
-from examples.service.transport import Transport
 from raft.statemachine import MemoryStorage
 from shoal.disk import LogDirectory
-from shoal.drivers import RaftDriver
+from shoal.drivers import RaftDriver, TcpTransport
 from shoal.testing.runner.decorator import play
 
 NAMES = ("a", "b", "c")
@@ -20,11 +19,10 @@ NAMES = ("a", "b", "c")
 @asynccontextmanager
 async def coordinator_on_host(name, hosts):
     """Run one server with a socket and a log directory, as a simulated host's program."""
-    transport = Transport(("0.0.0.0", 7000), None, None)
-    transport.addresses = {host: (host, 7000) for host in hosts}
+    addresses = {host: (host, 7000) for host in hosts}
+    transport = TcpTransport(addresses, plaintext=True, listen=("0.0.0.0", 7000))
     server = RaftDriver(kv.Replica(), name, LogDirectory(name), send=transport.send, initial=hosts)
-    transport.on_message = server.receive
-    async with transport, server, shoal.DriverCoordinator(server) as store:
+    async with transport.run(server), server, shoal.DriverCoordinator(server) as store:
         yield store
 
 

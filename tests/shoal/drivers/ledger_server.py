@@ -14,11 +14,10 @@ from contextlib import suppress
 
 import kvstore as kv
 import shoal
-from examples.service.transport import Transport
 from raft.statemachine import Extended, Settings, for_extension
 from shoal import txn
 from shoal.disk import LogDirectory
-from shoal.drivers import RaftDriver
+from shoal.drivers import RaftDriver, TcpTransport
 
 
 class Ledger:
@@ -68,8 +67,7 @@ async def repeat(job, argument, idle):
 
 async def main(name, *places):
     addresses = {peer: ("127.0.0.1", int(port)) for peer, port in (it.split("=") for it in places)}
-    transport = Transport(addresses[name], None, None)
-    transport.addresses = addresses
+    transport = TcpTransport(addresses, plaintext=True)
     server = RaftDriver(
         Extended(kv.Replica(), Ledger()),
         name,
@@ -78,8 +76,7 @@ async def main(name, *places):
         initial=list(addresses),
         settings=Settings(snapshot_entries=100, digest_interval=0.5),
     )
-    transport.on_message = server.receive
-    async with transport, server, shoal.DriverCoordinator(server) as store:
+    async with transport.run(server), server, shoal.DriverCoordinator(server) as store:
         await server.ready()
         report("ready", shoal.__path__[0])
         idle, jobs = asyncio.Event(), [(increment, store), *[(append, server)] * 4]

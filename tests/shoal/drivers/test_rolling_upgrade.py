@@ -65,7 +65,7 @@ class Servers(ExitStack):
 
 
 def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(tmp_path):
-    old = unpack(tmp_path / "release", more=["examples"])
+    old = unpack(tmp_path / "release")
 
     with Servers(tmp_path) as servers:
         for name in NAMES:

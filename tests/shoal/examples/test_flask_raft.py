@@ -136,7 +136,6 @@ def test_writes_commit_while_every_thread_waits_and_survive_the_leader(tmp_path)
 
         assert set(servers.pool.map(put, range(96))) == {200}
         leader, follower, _ = servers.leader_first()
-        assert servers.http.post(f"http://{servers.raft[leader]}/").status_code == 403
         os.killpg(servers.processes[leader].pid, signal.SIGKILL)
 
         assert all(servers.retry(follower, f"GET /keys/{n}") == str(n) for n in range(96))

@@ -208,7 +208,8 @@ def test_the_service_limits_its_store(tmp_path):
 
 
 def test_a_rolling_upgrade_and_its_rollback_lose_no_command(tmp_path):
-    old, values, unknown = unpack(tmp_path / "release", more=["examples"]), [], []
+    old, values, unknown = unpack(tmp_path / "release"), [], []
+    (old / "examples").symlink_to(ROOT / "examples")  # today's program on the last release
 
     def deploy(name, code):
         servers.start(name, code=code, port=servers.stop(name))
