@@ -18,6 +18,7 @@ journal file that it does not sync, and no linearizable reads. `--systems` has:
     shoal, shoal-tls      `TcpTransport`, without and with TLS
     aiohttp, grpc         a `CallTransport` of `examples/transports`
     coordinator           `shoal`, with `put` and `get` of a `DriverCoordinator`; not the counter
+    shoal-dict            `shoal`, with PySyncObj's plain dict instead of the store; not the counter
     PySyncObj             short timers, for throughput
     PySyncObj-unbatched   no batches, for latency; quote the higher of PySyncObj's two rates
 
@@ -45,9 +46,11 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
 from importlib import import_module
 from itertools import count, repeat
-from operator import truediv
+from operator import attrgetter, truediv
 from pathlib import Path
 from statistics import median
+
+import msgpack
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND = bytes(256)
@@ -65,7 +68,9 @@ PYSYNCOBJ = {
     "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
 }
 CALL_TRANSPORTS = ("aiohttp", "grpc")
-SYSTEMS = ("shoal", "shoal-tls", "coordinator", *CALL_TRANSPORTS)
+WITH_KEYS = ("coordinator", "shoal-dict")
+SYSTEMS = ("shoal", "shoal-tls", *WITH_KEYS, *CALL_TRANSPORTS)
+DEFAULT_SYSTEMS = ("shoal", "shoal-dict", *PYSYNCOBJ)
 
 
 class Total:
@@ -80,6 +85,25 @@ class Total:
 
     def restore(self, data):
         self.value = int(data)
+
+
+class Rows:
+    """The dict of `pysyncobj_server`. A command is a list of pairs."""
+
+    def __init__(self):
+        self.rows, self.value = {}, 0
+
+    def apply(self, index, command):
+        for key, value in msgpack.unpackb(command):
+            self.value += self.rows.get(key) != value
+            self.rows[key] = value
+        return b"ok"
+
+    def snapshot(self):
+        return msgpack.packb((self.rows, self.value))
+
+    def restore(self, data):
+        self.rows, self.value = msgpack.unpackb(data)
 
 
 def summary(latencies, start):
@@ -100,10 +124,12 @@ def fill(keys):
         yield [(f"key/{number}", COMMAND) for number in range(first, first + FILL)]
 
 
-def workload(name):
+def workload(name, system="shoal"):
     """Return Shoal's application, its commands, and a function that counts its changes."""
     if not KEYS[name]:
         return Total(), repeat(COMMAND), lambda total: total.value // len(COMMAND)
+    if system == "shoal-dict":
+        return Rows(), (msgpack.packb([pair]) for pair in pairs(KEYS[name])), attrgetter("value")
     import kvstore as kv  # noqa: PLC0415
 
     def changes(replica):
@@ -174,11 +200,14 @@ def coordinator_requests(coordinator, keys):
     return {"write": write, "read": read}
 
 
-async def create_keys(server, keys):
+async def create_keys(server, keys, system):
     import kvstore as kv  # noqa: PLC0415
 
     async def create():
         for part in parts:
+            if system == "shoal-dict":
+                await server.submit(msgpack.packb(part))
+                continue
             command = kv.Txn(then=tuple(kv.Put(key, value) for key, value in part))
             assert kv.decode_result(await server.submit(kv.encode_command(command)))
 
@@ -210,20 +239,20 @@ async def measure_shoal(requests, loads, least):
 
 
 async def shoal_server(system, name, own, places, directory, loads, tls):
-    keys, (application, commands, changes) = KEYS[name], workload(name)
+    keys, (application, commands, changes) = KEYS[name], workload(name, system)
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         server = await enter(running(application, own, places, directory, system, tls))
         if system == "coordinator":
             coordinator = await enter(import_module("shoal").DriverCoordinator(server))
             requests = coordinator_requests(coordinator, keys)
-        elif keys:
+        elif keys and system != "shoal-dict":
             requests = store_requests(server, commands, keys)
         else:
             requests = counter_requests(server, commands)
         while not has_input():
             if server.leader == own and is_first_leader(directory):
-                await create_keys(server, keys)
+                await create_keys(server, keys, system)
                 results, writes = await measure_shoal(requests, loads, WRITES_MIN.get(name, 0))
                 tell([results, keys + writes])
             await asyncio.sleep(0.1)
@@ -441,7 +470,7 @@ def main(arguments=None):
     add("--callers", type=int, nargs="+", default=[1, 16, 512])
     add("--requests", nargs="+", choices=["write", "read"], default=["write", "read"])
     add("--workloads", nargs="+", choices=KEYS, default=list(KEYS))
-    add("--systems", nargs="+", choices=[*SYSTEMS, *PYSYNCOBJ], default=["shoal", *PYSYNCOBJ])
+    add("--systems", nargs="+", choices=[*SYSTEMS, *PYSYNCOBJ], default=DEFAULT_SYSTEMS)
     add("--baseline", type=Path, metavar="CHECKOUT")
     add("--uvloop", metavar="PYTHON")
     options = parser.parse_args(arguments)
@@ -458,7 +487,7 @@ def main(arguments=None):
             callers = [max(options.callers)] if name in WRITES_MIN else options.callers
             loads = [(job, each, options.seconds) for job in options.requests for each in callers]
             for system, cluster in clusters.items():
-                if KEYS[name] or system != "coordinator":
+                if KEYS[name] or system not in WITH_KEYS:
                     for job, number, *figures in run_round(name, loads, *cluster):
                         rows[name, job, number].setdefault(system, []).append(figures)
     report(list(clusters), rows)
