@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import argparse
 
+from memberlist import Config
+from memberlist.testing import Cluster
 from tests.benchmarks.bench_growth import resident
-from tests.benchmarks.bench_simulator import quiet
 
 
 def started(members: int, seconds: float) -> tuple[float, float]:
     """Return the MiB of a simulated cluster at its start, and after some virtual seconds."""
     before = resident()
-    cluster = quiet(members, seed=1)
+    cluster = Cluster(seed=1, config=Config.lan(compression=False), trace=False, check=False)
+    cluster.start(members)
     begun = resident() - before
     cluster.run(seconds)
     return begun, resident() - before

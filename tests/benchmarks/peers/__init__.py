@@ -1,1 +1,0 @@
-"""The programs that run other projects' libraries and clients in the benchmarks."""
