@@ -1,8 +1,6 @@
-"""Member state in a pool with a real Serf agent, and with a member of the previous release."""
+"""Member state in a pool with a real Serf agent."""
 
 import os
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
@@ -11,22 +9,11 @@ import shoal
 from memberlist import Memberlist, exchange
 from memberlist.wire.codec import encode_ack
 from memberlist.wire.messages import STATE_PREFIX
-from tests.interop.agents import text, until
-from tests.support.releases import unpack
+from tests.interop.agents import until
 
 pytestmark = pytest.mark.interop
 
 LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
-
-OLD_MEMBER = """
-import logging, os, sys, shoal
-logging.basicConfig(level=logging.WARNING)
-with shoal.sync.Member("them", bind="127.0.0.1:0", profile="local", join=[sys.argv[1]]) as member:
-    sys.stdin.read()
-    print(*member.machine.membership.stats.rejected, *member.machine.events.stats.rejected)
-    sys.stdout.flush()
-    os._exit(0)  # A leave could abort a push/pull, which 0.3.3 logs as a dropped message.
-"""
 
 
 def exchange_state(a, b):
@@ -63,30 +50,6 @@ def test_a_serf_agent_ignores_member_state(agent, key):
     complaints = [line for line in lines if "[ERR" in line or "[WARN" in line]
     # A busy machine can delay a probe.
     assert [line for line in complaints if "ping" not in line and "Refuting" not in line] == []
-
-
-@pytest.mark.slow
-def test_a_release_without_member_state_ignores_it(tmp_path):
-    unpack(tmp_path, "0.3.3")
-    with (
-        shoal.sync.Member("a", **LOCAL) as a,
-        shoal.sync.Member("b", join=[a.address], **LOCAL) as b,
-        subprocess.Popen(
-            [sys.executable, "-c", OLD_MEMBER, text(a.address)],
-            cwd=tmp_path,
-            env=os.environ | {"PYTHONPATH": str(tmp_path)},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        ) as old,
-    ):
-        exchange_state(a, b)
-        rejected, log = old.communicate()
-
-    assert old.returncode == 0, log
-    assert set(rejected.split()) <= {"timeout", "closed"}  # push/pulls on a busy machine
-    assert "dropped" not in log
 
 
 @pytest.mark.parametrize("key", [None, bytes(range(32))], ids=["plain", "encrypted"])

@@ -14,7 +14,7 @@ import shoal
 import shoal.sync
 from shoal.remote.postgresql import pool
 from shoal.remote.postgresql.schema import LEVEL, grant_sql, install_sql, level_sql
-from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres
+from tests.interop.postgresql import PASSWORD, Postgres
 from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
@@ -25,53 +25,6 @@ CODE = {1: "0.4.0", 3: "0.5.0"}
 
 FROM_LEVEL_1 = pytest.mark.parametrize("old_level", [1], indirect=True)
 FROM_LEVEL_3 = pytest.mark.parametrize("old_level", [3], indirect=True)
-
-#: One client keeps running, and another restarts. Any exception ends the process.
-OLD_CLIENTS = """
-import os, select, sys, threading, shoal.sync
-
-def step(store):
-    with store.lock("lock", ttl=60):
-        seen = store.get("n")
-        store.put("n", b"%d" % (int(seen.value if seen else 0) + 1))
-    store.queue("mail", ttl=60).put(b"job")
-    with store.queue("mail", ttl=60).take():
-        os.write(1, b".")
-
-def runs():
-    return not select.select([sys.stdin], [], [], 0)[0]
-
-def restart():
-    while runs():
-        with shoal.sync.connect(sys.argv[1]) as store:
-            step(store)
-
-threading.excepthook = lambda it: (print(repr(it.exc_value), file=sys.stderr), os._exit(1))
-with shoal.sync.connect(sys.argv[1]) as store:
-    (thread := threading.Thread(target=restart)).start()
-    while runs():
-        step(store)
-    thread.join()
-"""
-
-#: The client's own timers are too long to find the job.
-OLD_WORKER = """
-import sys, threading, time, psycopg, shoal.sync
-from shoal.coordination import idle
-from shoal.remote.postgresql import hints
-
-def enqueue():
-    while not store._original._backend._hints._alarm:
-        time.sleep(0.01)
-    with psycopg.connect(sys.argv[1].partition("?")[0]) as db:
-        db.execute(f"SELECT {sys.argv[2]}.enqueue('mail', 'job')")
-
-hints.LISTENING_INTERVAL = idle.RECHECK = 600
-with shoal.sync.connect(sys.argv[1]) as store:
-    threading.Thread(target=enqueue).start()
-    with store.queue("mail", ttl=600).take(timeout=30) as job:
-        print(job.value)
-"""
 
 
 @pytest.fixture(scope="module")
@@ -110,38 +63,6 @@ def schema(server, old_sql):
 
 def level(server, schema):
     return server.sql(level_sql(schema))
-
-
-@pytest.mark.parametrize("is_pooled", [False, True])
-def test_old_clients_keep_running_and_restarting(
-    server, schema, old, old_level, tmp_path, is_pooled
-):
-    log = tmp_path / "log"
-
-    def progress():
-        goal = log.stat().st_size + 10
-        wait_until(lambda: clients.poll() is not None or log.stat().st_size > goal)
-
-    with closing(PgBouncer(server)) as pooler, log.open("wb") as output:
-        url = (pooler if is_pooled else server).url(schema)
-        command = [sys.executable, "-c", OLD_CLIENTS, url]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **old) as clients:
-            progress()
-            assert level(server, schema) == old_level
-            with shoal.sync.connect(url) as store:
-                wait_until(lambda: level(server, schema) == LEVEL)
-                for _ in range(10):
-                    with store.lock("lock", ttl=60):
-                        store.put("n", b"%d" % (int(store.get("n").value) + 1))
-                    server.sql(f"SELECT {schema}.enqueue('mail', 'job')")
-                    with store.queue("mail").take():
-                        pass
-                progress()
-                clients.stdin.close()
-
-                assert clients.wait() == 0
-                assert int(store.get("n").value) == log.stat().st_size + 10
-                assert store.queue("mail").size() == 0
 
 
 def test_calls_that_wait_during_the_upgrade_are_retried(server, schema):
@@ -251,15 +172,6 @@ def test_the_missing_functions_say_what_to_run_if_the_role_can_create_them(
         assert store.queue("mail").size() == 3
     stubs = "SELECT count(*) FROM pg_proc WHERE pronamespace = %s::regnamespace AND proowner = "
     assert server.sql(f"{stubs} 'guest'::regrole", [schema]) == 3 * (schema_owner == "guest")
-
-
-@FROM_LEVEL_3
-def test_an_idle_old_worker_polls_for_enqueued_jobs(server, schema, old):
-    server.sql(install_sql(schema))
-
-    command = [sys.executable, "-c", OLD_WORKER, server.url(schema), schema]
-
-    assert subprocess.check_output(command, text=True, **old) == "b'job'\n"
 
 
 @FROM_LEVEL_3

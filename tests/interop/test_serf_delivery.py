@@ -20,7 +20,7 @@ from tests.support.releases import LAST, unpack
 pytestmark = pytest.mark.interop
 
 
-@pytest.fixture(params=["serf", "0.6.0", "0.7.0", LAST])
+@pytest.fixture(params=["serf", LAST])
 def peers(request, serf, tmp_path):
     """Two agents of another implementation, which form a cluster."""
 

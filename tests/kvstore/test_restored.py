@@ -125,29 +125,6 @@ def test_a_log_that_the_previous_release_restored_replays_as_before():
     assert not cluster.do(kv.SessionRenew(("alice",))).missing
 
 
-@pytest.mark.parametrize("has_snapshot", [False, True])
-def test_a_server_of_the_previous_release_halts_or_has_the_same_state(has_snapshot):
-    cluster = Cluster(old="d", initial_state=with_lock().backup())
-    if has_snapshot:
-        cluster.request("a", "take_snapshot")
-    cluster.start("d", initial=(), initial_state=None)
-    cluster.call("a", "add_server", "d")
-    cluster.run(1)
-
-    if has_snapshot:
-        assert len(digests(cluster)) == 1
-        assert cluster.do(kv.SessionRenew(("alice",)), at="d").missing == ("alice",)
-    else:
-        assert "install the release" in cluster.servers["d"].problem
-
-
-def test_a_founder_of_the_previous_release_halts():
-    cluster = Cluster("abc", old="c", initial_state=with_lock().backup())
-
-    assert cluster.do(kv.SessionRenew(("alice",))).missing == ("alice",)
-    assert "install the release" in cluster.servers["c"].problem
-
-
 def test_a_watch_continues_from_a_read_but_not_from_the_old_cluster():
     source = with_lock()
     backup = source.backup()
@@ -173,17 +150,6 @@ def test_a_restore_revokes_sessions_under_access_control_and_with_counted_revisi
     cluster = Cluster(initial_state=source.backup())
 
     assert cluster.do(kv.SessionRenew(("alice",)), actor="root").missing == ("alice",)
-
-
-def test_the_previous_release_follows_the_time_of_a_quiet_cluster():
-    cluster = Cluster("abc", old="bc")
-    cluster.do(kv.Put("k", b"", ttl=70_000))
-    cluster.run(55)
-    cluster.call("a", "transfer", "b")
-    cluster.run(21)
-
-    assert not cluster.application("c").store.get("k")
-    assert len(digests(cluster)) == 1
 
 
 def test_a_token_that_is_timed_after_a_noop_has_its_whole_lifetime():

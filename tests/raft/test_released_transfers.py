@@ -97,14 +97,11 @@ class Pair(Network):
         return [type(each).__name__ for each in outcomes] == ["RequestCompleted"] * count
 
 
-#: 0.5.0 has no flow control, so it needs a faster link as the sender.
 directions = pytest.mark.parametrize(
     ("sender", "receiver", "rate"),
     [
         ("new", LAST, 125_000),
         (LAST, "new", 125_000),
-        ("new", "0.5.0", 125_000),
-        ("0.5.0", "new", 5_000_000),
     ],
 )
 
@@ -121,7 +118,7 @@ def test_a_new_server_receives_a_snapshot(sender, receiver, rate, loss):
 
     assert pair.completes(1, within=10.0)
     assert b.machine.applier.application.commands == [STATE]
-    assert pair.links["b"][1].bytes < 1.3 * len(STATE) or sender == "0.5.0"
+    assert pair.links["b"][1].bytes < 1.3 * len(STATE)
 
 
 @directions

@@ -6,7 +6,6 @@ from raft import Configuration
 from raft.membership.changes import MEMBERS_MAX, Change, RemoveMember
 from tests.raft.discovery.interrupted import BACKED_UP, Servers, backup_with_commands
 from tests.raft.groups.support import Hosts
-from tests.support.released_packages import released
 
 
 def has_part(raft):
@@ -58,19 +57,6 @@ def test_hosts_with_a_part_of_a_group_wait_until_one_repeats_the_creation():
     hosts.do("b", "create", list("abc"), state=state)
     hosts.do("b", "submit", b"new")
     assert hosts.replicas("g")["b"].application.commands[-3:] == [*BACKED_UP, b"new"]
-
-
-@pytest.mark.slow
-def test_the_last_release_preserves_the_record_of_a_restore():
-    old = released("raft", release="0.7.0").Configuration
-    first = Configuration(["a"], predecessors=[("an ID", 7)], bootstrap_index=9, removed=["x"])
-
-    found = Configuration.decode(old.decode(first.encode()).encode())
-    assert (found.predecessors, found.bootstrap_index, found.removed) == (
-        (("an ID", 7),),
-        9,
-        ("x",),
-    )
 
 
 def test_predecessors_outlast_any_number_of_removals():

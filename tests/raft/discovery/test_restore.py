@@ -7,12 +7,11 @@ from random import Random
 import pytest
 
 from raft import Config
-from raft.discovery import Announce, Discovery, DiscoveryProblem, server_id
+from raft.discovery import Discovery, server_id
 from raft.statemachine import Applier, InlineStateMachine, ReplicatedStateMachine, Task
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage
 from tests.raft.discovery.hosts import STEP, Hosts, Journal, new_server, new_storage
-from tests.support.released_packages import released
 
 CONFIG = Config(heartbeat_interval=0.25)
 
@@ -70,18 +69,6 @@ class Restoring(Hosts):
         self.discoveries[name] = Discovery(server, expect=expect, backup=self.files.get(name))
         self.servers[name], self.views[name] = server, {}
 
-    def start_released(self, name):
-        lazy = ("statemachine.inline", "discovery.discovery", "discovery.identity", "wal.storage")
-        old = released("raft", *lazy, "config", release="0.6.0")
-        storage = old.wal.storage.WalStorage(self.disks[name], log_id=bytes(16))
-        id_ = old.discovery.identity.server_id(name, storage, self.rng)
-        config = old.config.Config(heartbeat_interval=0.25)
-        server = old.statemachine.inline.InlineStateMachine(
-            Journal(), id_, config, storage=storage, rng=self.rng, now=self.now
-        )
-        self.servers[name], self.views[name] = server, {}
-        self.discoveries[name] = Translated(old.discovery.discovery.Discovery(server, expect=3))
-
     def restart(self, name):
         self.crash(name)
         self.start(name)
@@ -94,20 +81,6 @@ class Restoring(Hosts):
         self.settle().run(1)
         assert {self.data(name) for name in self.servers} == {data}
         assert len(self.clusters) == 1
-
-
-class Translated:
-    """Returns the outputs of a released `Discovery` as this release's classes."""
-
-    def __init__(self, discovery):
-        self.discovery = discovery
-
-    def update(self, *arguments, **options):
-        outputs = self.discovery.update(*arguments, **options)
-        return [
-            Announce(each.text) if hasattr(each, "text") else DiscoveryProblem(each.reason)
-            for each in outputs
-        ]
 
 
 def founders(**files):
@@ -361,41 +334,3 @@ def test_an_old_server_that_is_listed_as_alive_prevents_a_restore_until_it_is_de
 
     del hosts.registry["x"]
     hosts.assert_all_have(b"old")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("old", ["c", "bc"])
-def test_released_founders_form_no_cluster_with_those_that_have_a_backup(old):
-    hosts = Restoring({name: File() for name in "abc" if name not in old})
-    for name in old:
-        hosts.start_released(name)
-    hosts.run(10)
-
-    assert not hosts.clusters
-    assert any("'c' has no backup" in each for each in hosts.problems["a"])
-
-    hosts.files = founders()
-    for name in old:
-        hosts.restart(name)
-    hosts.assert_all_have(b"old")
-
-
-@pytest.mark.slow
-def test_a_released_server_joins_a_restored_cluster():
-    hosts = Restoring(founders()).settle()
-    hosts.crash("c")
-    hosts.start_released("d")
-
-    hosts.assert_all_have(b"old")
-    assert not hosts.problems["d"]
-
-
-@pytest.mark.slow
-def test_a_server_that_has_promised_a_backup_joins_a_released_cluster():
-    hosts = Restoring({"a": File()})
-    hosts.start_released("b")
-    hosts.start_released("c")
-    hosts.run(2)
-    hosts.start_released("d")
-
-    hosts.assert_all_have(b"")

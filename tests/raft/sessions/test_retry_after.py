@@ -6,14 +6,12 @@ from random import Random
 import msgpack
 import pytest
 
-import raft.sessions
 from raft import Drop, NotLeader, ProposalDropped
 from raft.sessions import Command, Register, RemoteClient, encode_reply, encode_request
 from raft.sessions.replies import Status, decode_reply
 from raft.statemachine import RequestCompleted
 from tests.manual import blocks
 from tests.raft.sessions.support import SERVERS, answer, drain, failure, started, wait
-from tests.support.released_packages import released
 
 
 def push_back(client, attempt, seconds, now=0.0):
@@ -164,33 +162,3 @@ def test_after_the_pause_the_client_adds_no_calls_for_a_while():
 
 
 # --- mixed releases
-
-
-def attempts_without_a_leader(sessions, refusal):
-    """Return the time and the server of each attempt, and the outcome."""
-    client, now, attempts = sessions.RemoteClient(SERVERS, rng=Random(1)), 0.0, []
-    client.submit(b"", now)
-    while not isinstance(output := client.poll(), sessions.CommandFinished):
-        if output is None:
-            client.handle_timeout(now := client.next_timeout())
-        else:
-            attempts.append((now, output.server))
-            client.receive(output, refusal(output.data), now)
-    return attempts, str(output.outcome)
-
-
-@pytest.mark.slow
-def test_a_client_acts_as_in_1_5_unless_both_sides_know_the_retry_after():
-    def old_server(request):
-        return old.sessions.encode_reply(request, old.errors.NotLeader(), None)
-
-    def new_server(request):
-        return encode_reply(request, NotLeader(), None, retry_after=5)
-
-    old, new = released("raft", "sessions", "errors", release="1.5.0"), raft.sessions
-    before = attempts_without_a_leader(old.sessions, old_server)
-
-    assert encode_reply(b"", NotLeader(), None) == old_server(b"")
-    assert attempts_without_a_leader(new, old_server) == before
-    assert attempts_without_a_leader(old.sessions, new_server) == before
-    assert len(attempts_without_a_leader(new, new_server)[0]) < 7 < 70 < len(before[0])

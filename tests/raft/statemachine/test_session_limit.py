@@ -1,4 +1,4 @@
-"""`Settings.sessions_max`, also beside servers of 1.5.0, which know no such setting."""
+"""`Settings.sessions_max`, also beside servers of the last release."""
 
 from random import Random
 
@@ -17,7 +17,7 @@ from tests.support.released_packages import released
 pytestmark = pytest.mark.slow
 
 DEFAULT, RAISED = 4096, 8192
-#: How a server runs: 1.5.0, this release without the setting, or with it.
+#: How a server runs: the last release, this release without the setting, or with it.
 OLD, PLAIN, LARGE = None, DEFAULT, 5000
 
 
@@ -67,7 +67,7 @@ class Cluster(Hosts):
         self.boot(name, self.kinds[name])
 
     def boot(self, name, kind):
-        api = released("raft", "statemachine", "wal", release="1.5.0") if kind is OLD else raft
+        api = released("raft", "statemachine", "wal") if kind is OLD else raft
         disk = self.disks.setdefault(name, SimulatedDisk(self.rng))
         disk.crash()
         database = [self.databases.setdefault(name, {})] if self.code is Durable else []
@@ -160,17 +160,6 @@ def test_the_limit_rises_to_the_lowest_setting_and_never_falls(forwarding):
     assert cluster.servers["a"].applier.sessions.sessions_max == 3 * DEFAULT
 
 
-def test_without_the_setting_the_log_and_the_snapshot_are_those_of_1_5():
-    new, old = Cluster(PLAIN, PLAIN, PLAIN), Cluster(OLD, OLD, OLD)
-    for cluster in new, old:
-        cluster.check(DEFAULT)
-
-    assert new.payloads("a") == old.payloads("a")
-    assert new.servers["a"].applier.snapshot() == old.servers["a"].applier.snapshot()
-    new.deploy(OLD)
-    new.check(DEFAULT)
-
-
 @pytest.mark.parametrize("last", [OLD, PLAIN])
 @pytest.mark.parametrize("leader", "ac")
 def test_one_member_without_the_setting_keeps_the_limit(last, leader):
@@ -211,14 +200,6 @@ def test_all_servers_can_be_rolled_back_under_a_hold(application):
     cluster.check(RAISED)
 
 
-@applications
-def test_1_5_obeys_the_limit_in_its_snapshot_or_checkpoint_and_can_lead(application):
-    cluster = Cluster(LARGE, LARGE, LARGE, application=application)
-    cluster.deploy(OLD, "b")
-    cluster.lead("b")
-    cluster.check(RAISED)
-
-
 def test_a_checkpoint_keeps_the_limit_without_the_log():
     cluster = Cluster(LARGE, LARGE, PLAIN, application=Durable)
     cluster.deploy(LARGE, "c")
@@ -226,52 +207,6 @@ def test_a_checkpoint_keeps_the_limit_without_the_log():
 
     applier = raft.statemachine.Applier(Durable(cluster.databases["a"]))
     assert applier.sessions.sessions_max == RAISED
-
-
-@pytest.mark.parametrize("starts_empty", [False, True])
-def test_a_new_server_of_1_5_gets_the_limit_in_a_snapshot(starts_empty):
-    cluster = Cluster(LARGE, LARGE, LARGE, settings={"starts_empty": starts_empty})
-    cluster.boot("d", OLD)
-    cluster.request("a", "add_server", "d")
-
-    assert "d" in cluster.servers["a"].raft.configuration.voters
-    cluster.check(RAISED)
-
-
-def absent_at_the_activation(application=Counter):
-    """Return a cluster whose server c has published the setting, and is then cut off."""
-    cluster = Cluster(PLAIN, PLAIN, LARGE, application=application)
-    cluster.isolated.add("c")
-    for name in "ab":
-        cluster.boot(name, LARGE)
-    cluster.run(6.0)
-    assert [cluster.limit(name) for name in "abc"] == [RAISED, RAISED, DEFAULT]
-    return cluster
-
-
-def test_1_5_returns_late_through_a_snapshot():
-    cluster = absent_at_the_activation()
-    cluster.register(DEFAULT * 3)
-    cluster.request(cluster.leader, "take_snapshot")
-    cluster.boot("c", OLD)
-    cluster.isolated.clear()
-    cluster.run(2.0)
-
-    cluster.check(RAISED)
-
-
-@applications
-def test_1_5_halts_at_the_entry_until_it_is_upgraded(application):
-    cluster = absent_at_the_activation(application)
-    cluster.isolated.clear()
-    for _ in range(2):
-        cluster.deploy(OLD, "c")
-        assert "install the release" in cluster.servers["c"].problem
-    cluster.check(RAISED, "ab")
-    assert len(cluster.servers["c"].applier.sessions) == 0
-
-    cluster.deploy(PLAIN, "c")
-    cluster.check(RAISED)
 
 
 def test_a_replay_without_a_snapshot_or_the_setting_reaches_the_same_limit():

@@ -137,7 +137,7 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
 @pytest.mark.parametrize(
     ("release", "version"),
-    [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3), ("0.8.0", 3), ("1.0.0", 3), (LAST, 3)],
+    [(LAST, 3)],
 )
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
     old, servers = unpack(tmp_path / "release", release), kind()

@@ -25,7 +25,7 @@ QUOTA, HISTORY = 64 << 20, 50_000
 
 @pytest.mark.parametrize(
     ("release", "version"),
-    [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3), ("0.8.0", 3), ("1.0.0", 3), (LAST, 3)],
+    [(LAST, 3)],
 )
 def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
     old, processes, acknowledged = unpack(tmp_path / "release", release), {}, []

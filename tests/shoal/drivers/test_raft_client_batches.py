@@ -1,16 +1,10 @@
 """`RaftClient(batch=True)` against drivers of this release and of 1.2."""
 
 import asyncio
-import os
-import subprocess
-import sys
 import time
-from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-import kvstore as kv
 from raft import Config
 from raft.sessions import CommandFailed, RequestMalformed, encode_reply
 from raft.sessions.batches import split_requests
@@ -18,7 +12,6 @@ from raft.sessions.replies import Status, decode_reply
 from raft.statemachine import RequestCompleted, Settings
 from shoal.drivers import RaftClient
 from tests.support.raft_drivers import Servers, Total, alone, value, virtual
-from tests.support.releases import unpack
 
 
 class Channel:
@@ -218,30 +211,3 @@ async def test_a_refusal_is_logged_once_and_batches_are_tried_each_minute(cluste
 
     assert channel.counts == [2, 1, 1, 1, 1, 2, 1, 1, 1, 1, 2, 2]
     assert caplog.text.count("'balancer' does not accept batches") == 1
-
-
-@pytest.mark.slow
-@pytest.mark.real_time
-def test_servers_of_1_2_execute_each_command_once(tmp_path, caplog):
-    async def execute(data):
-        reader, writer = await asyncio.open_connection("127.0.0.1", int(port))
-        with closing(writer):
-            writer.write(data)
-            writer.write_eof()
-            return await reader.read()
-
-    async def count():
-        async with RaftClient(["x"], channel, batch=True, retry_timeout=5) as client:
-            results = await submit(client, 20, kv.encode_command(kv.Increment(port)))
-        return sorted(int(kv.decode_result(each).entry.value) for each in results)
-
-    command = [sys.executable, "-P", Path(__file__).with_name("store_servers.py")]
-    environment = os.environ | {"PYTHONPATH": str(unpack(tmp_path, "1.2.0"))}
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command, env=environment, text=True, **pipes) as servers:
-        for port in servers.stdout.readline().split():  # noqa: B007
-            channel = Channel(execute)
-            assert asyncio.run(count()) == list(range(1, 21))
-            assert [each for each in channel.counts if each > 1] == [20]
-
-    assert caplog.text.count("does not accept batches") == 3

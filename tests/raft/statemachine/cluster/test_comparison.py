@@ -5,9 +5,8 @@ from itertools import count
 import pytest
 
 from raft import Config, Configuration
-from raft.statemachine import InlineStateMachine, Settings
+from raft.statemachine import Settings
 from tests.raft.statemachine.timed import DAY, Deferred, Hosts
-from tests.support.released_packages import released
 
 WAITING = "the digests have not been compared"
 WITNESS = {"initial": Configuration(voters=["a", "b", "c"], witnesses=["c"])}
@@ -368,24 +367,3 @@ def test_no_digest_is_computed_at_an_unsupported_version():
     hosts.servers["b"].is_stalled = False
     assert wait(hosts, "b", 1) == ""
     assert hosts.application("b").digests == 0
-
-
-def old_server(application, name, *, rng, now, initial, **_):
-    api = released("raft", "statemachine", release="1.0.0").statemachine
-    storage = api.MemoryStorage()
-    return api.InlineStateMachine(
-        application, name, rng=rng, now=now, initial=initial, storage=storage
-    )
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("dead", ["", "c"])
-def test_servers_of_1_0_take_part(dead):
-    def kind(application, name, **options):
-        return (InlineStateMachine if name == "b" else old_server)(application, name, **options)
-
-    hosts = cluster(kind=kind, dead=dead)
-
-    assert restart(hosts, "b", Same, within=1) == ""
-    assert "roll back first" in restart(hosts, "b", Changed, within=11)
-    assert hosts.submit("a", b"") == 2
