@@ -24,9 +24,9 @@ _LEAD_MIN: Final = 0.02
 #: The pause between two races doubles from the first value to the second.
 _PAUSE_MIN: Final = 0.25
 _PAUSE_MAX: Final = 30.0
-#: After a longer silence, the session may have expired. A copy would then make the command
-#: indeterminate, and keep it from moving to a new session.
-_SILENCE_MAX: Final = 10.0
+#: After a longer silence, no race begins. Quiet clients would each copy several commands in a row,
+#: and so double the load of a crowd. The session may also have expired.
+_SILENCE_MAX: Final = 1.0
 
 
 class Races:

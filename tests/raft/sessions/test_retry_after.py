@@ -157,8 +157,11 @@ def test_after_the_pause_the_client_adds_no_calls_for_a_while():
     assert client.next_timeout() == 8.5
     answer(client, drain(client)[0], b"", 5.4)
 
-    client.submit(b"3", 12.0)
-    assert client.next_timeout() == 12.001  # a race
+    # Three times the retry-after has passed at 12 s. Then a slow result starts a race again.
+    for now, due in (11.0, 12.0), (11.5, 12.5), (12.0, 12.001):
+        client.submit(b"3", now)
+        assert client.next_timeout() == due
+        answer(client, drain(client)[0], b"", now + 0.4)
 
 
 # --- mixed releases

@@ -272,6 +272,31 @@ def test_a_uniformly_slow_cluster_gets_ever_fewer_copies(round_trip, races):
     assert len({each.server for each in copies}) == min(races, 2)
 
 
+@pytest.mark.parametrize("retry_timeout", [1.0, 3.0])
+@pytest.mark.parametrize(("silence", "copies"), [(0.9, 1), (1.1, 0), (5.0, 0)])
+def test_a_client_that_was_silent_for_a_retry_timeout_sends_no_copy(silence, copies, retry_timeout):
+    client, (first,) = started(b"1", retry_timeout=retry_timeout)
+    answer(client, first, b"", 0.4)
+    now = 0.4 + silence * retry_timeout
+    submit(client, now)
+
+    client.handle_timeout(now + 0.01)
+
+    assert len(drain(client)) == copies
+
+
+def test_a_quiet_client_still_leaves_a_server_that_redirects_it():
+    client, (first,) = started(b"1")
+    answer(client, first, b"", 0.4)
+    (attempt,) = submit(client, 5.0)
+
+    retry, copy = answer(client, attempt, SLOW, 5.0)
+    answer(client, copy, b"", 5.01)
+    answer(client, retry, b"", 5.4)
+
+    assert submit(client, 10.0)[0].server == copy.server != first.server
+
+
 def test_a_command_after_a_long_pause_is_not_raced_so_it_can_move_to_a_new_session():
     client, (first,) = started(b"1")
     answer(client, first, b"", 0.4)
