@@ -1244,7 +1244,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             last = self._proposals.on_applied(entries, results)
         if self._forwarded_requests.pending:
             last = self._forwarded_requests.on_applied(entries, results) or last
-        if self._commands.pending:
+        if self._commands.pending or self._commands.registration is not None:
             last = self._commands.on_applied(entries, results) or last
         if last is not None and self._has_admission:
             unapplied = self._raft_core.log.last_index - self._log_tasks.applied
