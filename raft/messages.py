@@ -349,7 +349,7 @@ class TimeoutNow(_Message):
     Attributes:
         index: Index of the last entry that the leader sent. If the receiver's log has not reached
             `index`, the receiver waits for the missing entries, because it may need them to win the
-            election. The value is 0 if the sender runs an older version that lacks this field.
+            election. The value is 0 if the encoded message lacks this field.
     """
 
     index: int = 0
@@ -387,7 +387,7 @@ class ReadIndex(_Message):
 class ReadIndexResponse(_Message):
     """The response to `ReadIndex`.
 
-    `pace_probe` reuses this message, with values that older releases ignore.
+    `pace_probe` reuses this message, with values that match no request.
 
     Attributes:
         request: The request ID from the `ReadIndex`.
@@ -420,8 +420,8 @@ class Propose(_Message):
 class ProposeResponse(_Message):
     """The response to `Propose`: reports whether the forwarded proposals were appended, and where.
 
-    `lag_notice` and `rejection` reuse this message, with values that older releases ignore. Give
-    any further meaning its own message.
+    `lag_notice` and `rejection` reuse this message, with values that match no request. Give any
+    further meaning its own message.
 
     Attributes:
         request: The request ID from the `Propose`.

@@ -92,9 +92,9 @@ class Autopilot:
 
     Args:
         server: The local server.
-        confirm: Proposes any entry, and returns whether it was accepted. Shoal 0.7 persists its
-            commit index only with an entry. Without one after a change, an election after a power
-            failure could need a majority of the old voters, whose disks may no longer exist.
+        confirm: Proposes any entry, and returns whether it was accepted. A peer might not persist
+            its commit index until the next entry. Without one after a change, an election after a
+            power failure could need a majority of the old voters, whose disks may no longer exist.
         may_vote: Called as `may_vote(learner, replaces=...)` before a promotion.
         roster: Returns the role that an operator has assigned to a server. If None, the autopilot
             chooses the voters.

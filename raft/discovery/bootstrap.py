@@ -76,7 +76,7 @@ class Promise:
         return blake2b(text.encode(), digest_size=8, key=self.backup.encode()).hexdigest()
 
     def fields(self) -> tuple[object, ...]:
-        """Return the stored form, which Shoal 0.6 can read unless there is a backup."""
+        """Return the stored form, which has a third field only if there is a backup."""
         return (self.ballot, self.servers, *filter(None, [self.backup]))
 
 

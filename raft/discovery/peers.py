@@ -7,7 +7,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 # The first field is the format. The ID is last, because names may contain spaces. Format 2 adds the
-# digest of a backup, and is used only where a server of Shoal 0.6 must not take part.
+# digest of a backup, and is used only where a server that ignores backups must not take part.
 _ANNOUNCEMENT: Final = re.compile(
     rb"(?:1|2 ([0-9a-f]{16})) (\d{1,4}) ([a-z]{1,16}) ([^ ]{0,64}) (\d{1,15}) (.{1,255})",
     re.DOTALL,

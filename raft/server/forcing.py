@@ -60,7 +60,8 @@ def with_cluster_id(
     """
     if configuration.cluster_id:
         return configuration
-    seed = evolve(configuration, predecessors=()).encode()  # Shoal 0.7 derives the same ID.
+    # Every release must derive the same ID, including one that does not know predecessors.
+    seed = evolve(configuration, predecessors=()).encode()
     if configuration.members == (core.id,):
         seed += b"%d" % core.nonce
     if state is not None:

@@ -71,7 +71,7 @@ class Settings:
         sessions_max: The number of client sessions to keep: at least 4,096, and rounded up to a
             multiple of that. Set it above the number of `RemoteClient`s and `RaftClient`s. Unless
             versions are held, the cluster raises its limit to the lowest value among its members.
-            It never lowers the limit, and a server of Shoal 1.5 halts at the entry that raises it.
+            It never lowers the limit.
     """
 
     snapshot_entries: int = field(default=10_000, validator=_positive)

@@ -129,7 +129,7 @@ class _State:
 
 
 def _encode(kind: int, group: str, persist: Persist, identity: bytes) -> bytes:
-    """A change's identity comes second, because Shoal 0.4 takes a first one for a base."""
+    """A change's identity comes second, because a reader may take a first one for a base."""
     snapshot = persist.snapshot
     marker = None if snapshot is None else SnapshotMarker.of(snapshot)
     body = encode_body(Body(persist.hard_state, marker, persist.truncate_from, persist.entries))

@@ -468,7 +468,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             entry = batch.payloads[position]
             if entry[:1] == CONTROL and unpack(entry[1:])[:1] == (CHECK,):
                 return None
-        # Shoal 0.6 passes no version, so its digest may differ. Only equal labels are compared.
+        # A digest made with the default version may differ. Only equal labels are compared.
         default = self._caller.extras.get("state_digest", Extras()).default_version
         self._digest_label = "" if default in ((), (self.control.version(name),)) else "version"
         return self._hashed_digest(self.control)

@@ -23,7 +23,7 @@ _ARGUMENTS: Final = {
 #: The value that a method also accepts as its next positional argument, under any name.
 _POSITIONAL: Final = {"apply": "version", "upgrade": "version", "expire": "now"}
 _WITH_TIME: Final = ("apply", "expire", "restore", "restore_chunks", "backup_restored")
-#: Shoal 0.6 passes these no version, so an optional `version` may be the application's own.
+#: These methods need not take the version, so an optional `version` may be the application's own.
 _AMBIGUOUS: Final = (
     *("query", "state_digest", "next_deadline"),
     *("save_checkpoint", "append_checkpoint"),

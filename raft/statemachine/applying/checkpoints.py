@@ -7,7 +7,7 @@ increments:
     [[index, timestamp or session request without its command, response or nil], ...],
     the record of versions, or nil if it is unchanged
 
-A complete checkpoint has one increment without requests, which Shoal 0.3 neither writes nor reads.
+A complete checkpoint has one increment without requests. A header alone is also valid.
 """
 
 from __future__ import annotations

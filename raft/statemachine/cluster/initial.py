@@ -97,7 +97,7 @@ class InitialState:
                 " `time_from_version` as in that cluster"
             )
         if self.backup and status.marks_restores and self.commands[-1:] != (RESTORED_ENTRY,):
-            # The backup comes from a release that did not end it with this entry.
+            # A stored backup need not end with this entry.
             self.backup = evolve(self.backup, commands=(*self.commands, RESTORED_ENTRY))
         return chain([self.header(status.name, version, has_time=has_time)], chunks)
 

@@ -12,22 +12,26 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
     RESTORED  no fields: the end of a backup's commands; the record does not change
     INITIAL_STATE  digests of the first leader's state, the state, and its version; see `preloaded`
 
-Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
-whose only voter is the number, so that the snapshots of 0.4 keep it.
+A server skips an entry with a negative kind. It halts at an unknown positive kind, and at an
+ACTIVATE with fields that it does not know. An addition to the format uses these rules to stop only
+the servers that would diverge:
 
-Shoal 1.5 halts at an ACTIVATE with a limit; it would accept one without, and diverge. It obeys the
-limit in a snapshot or a checkpoint.
+- INITIAL_STATE may be skipped, so its kind is negative.
+- RESTORED must not be skipped, so it is written only for an application with `backup_restored`.
+- An ACTIVATE of `SESSIONS` carries the limit, although the version implies it. Otherwise a server
+  that cannot raise its limit would accept the entry, and diverge. The limit in a snapshot or a
+  checkpoint needs no such guard.
+- A server without cluster time halts at an ACTIVATE that uses time, and at a stored record with
+  time, whose version is raised by `_WITH_TIME`. As a leader, it must not activate such a version
+  either. A server that needs time therefore appends its ranges to PUBLISH, and gives only earlier
+  versions in their usual place.
 
-Shoal 0.6 halts at RESTORED, which is written only for an application with `backup_restored`.
+The cluster's origin is a CHECK of the name `ORIGIN` whose only voter is the number. The snapshots
+of a server that does not know origins therefore keep it.
 
-Shoal 0.5 has no cluster time. It halts at an ACTIVATE that uses time, and at a stored record with
-time, whose version is raised by `_WITH_TIME`. To keep its leaders from activating such a version, a
-server that needs time appends its ranges to PUBLISH, and gives only earlier versions in their usual
-place.
-
-Servers of Shoal 0.3 skip these entries and omit the record from their snapshots, so after an
-upgrade the servers' records can differ. The effect of ACTIVATE therefore does not depend on the
-record, and PUBLISH repeats the hold.
+A snapshot may lack the record although it covers control entries, so the servers' records can
+differ. The effect of ACTIVATE therefore does not depend on the record, and PUBLISH repeats the
+hold.
 
 Source: Ra's machine versions, Kafka's KIP-584, and etcd's corruption check.
 """

@@ -4,7 +4,7 @@ Several first servers must derive the cluster ID from their arguments, so it rec
 restored twice. The first leader therefore proposes the origin before any request. Messages carry
 it, and it masks the session IDs that clients see.
 
-A cluster whose first leader ran Shoal 0.4 has the origin 0, which matches any other.
+A cluster whose first leader proposed no origin has the origin 0, which matches any other.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class Preloaded:
         digests: Two states are equal if they share a digest.
         size: The snapshot's size.
         state: The snapshot, or `STATE_TOO_LARGE`.
-        version: The version of the snapshot's format. Shoal 0.8 does not log it.
+        version: The version of the snapshot's format. A logged entry may lack it.
     """
 
     digests: tuple[bytes, ...]

@@ -15,10 +15,10 @@ The proposer is the server that submits the request. A nonce lets that server re
 entry.
 
 An entry has format 0, which it stores in the upper four bits of its first byte. The record of
-versions is a msgpack extension at the end of the session table, where Shoal 0.3 ignores it. The
-snapshot has format 0 until a version is activated, and then format 2, which Shoal 0.3 rejects.
-Format 1 marks the replicated objects of `shoal`. If the cluster keeps time, its clock precedes the
-record.
+versions is a msgpack extension at the end of the session table, where a reader may ignore it. The
+snapshot has format 0 until a version is activated, and then format 2, so that a reader without
+versions rejects it. Format 1 marks the replicated objects of `shoal`. If the cluster keeps time,
+its clock precedes the record.
 
 Source: Raft dissertation 6.3 (sessions are part of the replicated state).
 """
