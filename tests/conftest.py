@@ -84,6 +84,7 @@ RUNTIME = ("tests/runtime/", "shoal/")
 # default suite omits them, and the CI stage `extras` runs their quick tests.
 NEEDS_EXTRAS = (
     "tests/interop",
+    "tests/serfevents/expressions/test_against_re2.py",
     "tests/shoal/coordination/test_surface.py",
     "tests/shoal/examples/test_fastapi_raft.py",
     "tests/shoal/examples/test_second_start.py",

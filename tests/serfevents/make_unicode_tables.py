@@ -1,7 +1,7 @@
 """Regenerate the data of serfevents/expressions/unicode_tables.py from RE2, which Serf follows.
 
 Run `python -m tests.serfevents.make_unicode_tables`, and replace the three constants with its
-output. expressions/test_unicode_tables.py compares the tables with RE2's at every code point.
+output. expressions/test_against_re2.py compares the tables with RE2's at every code point.
 """
 
 from __future__ import annotations

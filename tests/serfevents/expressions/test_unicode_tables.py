@@ -1,4 +1,4 @@
-"""Compares the packed tables with RE2 at every code point, and with Python where it has data."""
+"""Checks the packed tables, and compares them with Python's where it has data."""
 
 # ruff: noqa: RUF001 - letters that look alike are the point here
 
@@ -9,15 +9,12 @@ import unicodedata
 import pytest
 
 from serfevents.expressions.unicode_tables import (
-    CATEGORIES,
     CODE_POINTS,
-    SCRIPTS,
     SURROGATES,
     category,
     orbit,
     script,
 )
-from tests.serfevents.make_unicode_tables import orbits, owners
 
 
 @pytest.mark.parametrize(
@@ -63,30 +60,3 @@ def test_categories_match_python_wherever_both_know_the_character() -> None:
 
     # Unicode has changed its mind on a handful between two of its versions.
     assert len(different) < 20
-
-
-@pytest.mark.slow
-def test_categories_match_re2_at_every_code_point() -> None:
-    re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
-
-    expected = [("", *CATEGORIES)[owner] for owner in owners(CATEGORIES, re2)]
-
-    assert [category(code) for code in range(CODE_POINTS)] == expected
-
-
-@pytest.mark.slow
-def test_scripts_match_re2_at_every_code_point() -> None:
-    re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
-
-    expected = [("", *SCRIPTS)[owner] for owner in owners(SCRIPTS, re2)]
-
-    assert [script(code) for code in range(CODE_POINTS)] == expected
-
-
-@pytest.mark.slow
-def test_orbits_match_re2() -> None:
-    re2 = pytest.importorskip("re2", reason="google-re2 is not installed")
-
-    expected = {code: tuple(group) for group in orbits(re2) for code in group}
-
-    assert {c: orbit(c) for c in range(CODE_POINTS) if len(orbit(c)) > 1} == expected
