@@ -8,7 +8,6 @@ import pytest
 from kazoo.client import KazooClient
 
 import shoal
-import shoal.consul.testing
 import shoal.etcd
 import shoal.zookeeper
 
@@ -42,7 +41,10 @@ def test_a_member_receives_the_event_of_another_member():
 
 
 def test_the_consul_server_serves_py_consul():
-    with shoal.consul.testing.server() as server:
+    pytest.importorskip("re2")  # which does not build on free-threaded Python
+    from shoal.consul import testing  # noqa: PLC0415
+
+    with testing.server() as server:
         client = consul.Consul(port=server.port)
         client.kv.put("colour", "blue")
 
