@@ -1,7 +1,5 @@
 """Delivery of committed entries to the application, and activation of configurations.
 
-This module advances the commit index and emits `EntriesCommitted`.
-
 Entries are delivered once they are committed and locally durable, so an application with durable
 state is never ahead of its log.
 
@@ -40,12 +38,8 @@ from raft.stored import Snapshot, for_application
 class Applying:
     """Delivers committed entries and installed snapshots to the application, in log order.
 
-    Args:
-        core: This server's Raft state, such as its term and log.
-        durability: Tracks how much of the local log is durable.
-        switched: Called when a new cluster configuration takes effect. The argument is the previous
-            configuration.
-        applied: Called after entries were queued for delivery to the application.
+    `switched` is called with the previous configuration when a new one takes effect. `applied` is
+    called after entries were queued for delivery.
 
     Attributes:
         fetched: The last log index that `poll` has returned in an `EntriesCommitted` or a
@@ -70,10 +64,7 @@ class Applying:
         self._render: Callable[[list[int]], EntriesCommitted] = self._render_batch
 
     def commit(self, index: int) -> None:
-        """Advance the commit index to `index`, and deliver the committed entries that are durable.
-
-        `index` must be above the current commit index, and at most the last log index.
-        """
+        """Advance the commit index to `index`, and deliver the entries that are durable."""
         core = self._core
         assert core.commit < index <= core.log.last_index
         if core.log.last_mark > core.commit and core.log.has_configuration(core.commit + 1, index):
@@ -101,10 +92,7 @@ class Applying:
         self._applied()
 
     def _apply_up_to_configuration(self, upto: int) -> None:
-        """Deliver the entries up to index `upto`, but stop after the first configuration entry.
-
-        If a configuration entry is delivered, its configuration takes effect.
-        """
+        """Deliver the entries up to index `upto`, but stop after the first configuration entry."""
         core = self._core
         for index, configuration in core.log.marks(core.applied + 1, upto):
             if configuration is not None:
@@ -114,11 +102,7 @@ class Applying:
         self._hand_out(upto)
 
     def _hand_out(self, upto: int) -> None:
-        """Queue the entries up to the index `upto` for delivery to the application.
-
-        If possible, the entries are added to an `EntriesCommitted` output that is already queued.
-        `_open` holds the index range of that output.
-        """
+        """Queue the entries up to `upto`, by extending the queued range `_open` if there is one."""
         core = self._core
         if self._open is not None:
             self._open[1] = upto
@@ -138,11 +122,7 @@ class Applying:
         self._switched(previous)
 
     def _render_batch(self, batch: list[int]) -> EntriesCommitted:
-        """Return an `EntriesCommitted` for the index range `batch`, which is `[first, last]`.
-
-        The output holds at most `Config.committed_entries_max` entries. The rest of the range is
-        put back at the front of the output queue.
-        """
+        """Return an `EntriesCommitted` for `[first, last]`, and requeue what does not fit."""
         core = self._core
         first, last = batch
         if self._open is batch:
@@ -155,12 +135,7 @@ class Applying:
         return EntriesCommitted(core.log.entries(first, last))
 
     def _fetch_entries(self, batch: tuple[Entries, int]) -> EntriesCommitted:
-        """Return an `EntriesCommitted` for `batch`, which is `(entries, first index to deliver)`.
-
-        `entries` is a copy that was made earlier, so this method works even if the log no longer
-        contains those entries. The output holds at most `Config.committed_entries_max` entries. The
-        remaining entries are put back at the front of the output queue.
-        """
+        """Like `_render_batch`, for a batch that `detach_batches` has copied from the log."""
         core = self._core
         entries, first = batch
         last = min(entries.last_index, first + core.config.committed_entries_max - 1)
@@ -176,9 +151,8 @@ class Applying:
     def detach_batches(self) -> None:
         """Give each `EntriesCommitted` event in the output queue its own copy of its log entries.
 
-        A queued event normally stores only a range of log indexes, and the entries are read from
-        the log later. Call this method before a snapshot replaces the log, while the log still has
-        those entries.
+        A queued event normally stores only a range of log indexes, so call this method before a
+        snapshot replaces the log.
         """
         outputs = self._core.outputs
         for at in range(len(outputs)):
@@ -202,10 +176,7 @@ class Applying:
             )
 
     def installed(self, snapshot: Snapshot) -> None:
-        """Queue the `SnapshotInstalled` output for a snapshot that was received from the leader.
-
-        The snapshot must already be durable on this server.
-        """
+        """Queue `SnapshotInstalled` for the leader's snapshot, which must already be durable."""
         core = self._core
         self._open = None
         core.applied = snapshot.index

@@ -34,9 +34,6 @@ class Core:
     Names in parentheses are from figure 2 of the Raft paper.
 
     Attributes:
-        id: This server's ID.
-        config: The server's settings.
-        rng: This server's private random number generator.
         now: The latest time that `Raft` has accepted as a `now` argument, in seconds. The value
             never decreases.
         term: The current term (currentTerm). Persistent.
@@ -61,7 +58,6 @@ class Core:
             instead of being assembled in memory.
         nonce: A random number that is generated each time the server starts. The number makes the
             generated ID of a single-server cluster unique.
-        role: Follower, pre-candidate, candidate or leader.
         leader: The leader of `term`, or None if it is not known.
         leader_heard_at: Time of the last contact from a leader, in seconds. Also set when this
             server starts, or wakes from quiescence as a follower.
@@ -71,7 +67,6 @@ class Core:
             when it sends a message or is reported as reachable.
         outputs: The queue that `poll` reads, oldest first. An item is an output, or a pair
             (function, argument) from which `poll` builds an output.
-        stats: The server's counters.
     """
 
     def __init__(
@@ -120,11 +115,7 @@ class Core:
         self._number = self.nonce = self.rng.getrandbits(48)
 
     def clock(self, now: Time) -> None:
-        """Advance `self.now` to `now`, unless `self.now` is already later.
-
-        Raises:
-            ValueError, TypeError: `now` is out of range, or is not a number.
-        """
+        """Advance `self.now` to `now`, unless `self.now` is already later."""
         if type(now) is float and self.now <= now <= TIME_MAX and now - self.now < JUMP_MIN:
             self.now = now  # The common case.
         elif type(now) is not float or not 0 < self.now - now < JUMP_MIN:
@@ -152,11 +143,7 @@ class Core:
             self._leader_changed(leader)
 
     def next_number(self) -> int:
-        """Return a new request number.
-
-        Numbering starts at a random value, so numbers from before a restart are unlikely to be
-        reused.
-        """
+        """Return a new request number."""
         self._number += 1
         return self._number
 

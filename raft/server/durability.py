@@ -1,8 +1,5 @@
 """Disk writes, and the messages that have to wait for those writes.
 
-This module builds the `Persist` outputs, which request disk writes. It also withholds the messages
-that depend on those writes.
-
 A vote, a vote request or an acknowledgement may be sent only when the state that it reports is
 durable. Depending on the message, that state includes the term, the vote, the acknowledged entries,
 or the candidate's whole log. A message passed to `send_when_durable` therefore waits for all writes
@@ -95,10 +92,7 @@ class Durability:
         return self._configuration_seq <= self._confirmed
 
     def is_behind(self) -> bool:
-        """Return whether a follower must drop new entries because too much data is not yet on disk.
-
-        The limits are `Config.uncommitted_entries_max` and `Config.uncommitted_size_max`.
-        """
+        """Return whether a follower must drop new entries because too much is not yet on disk."""
         config = self._core.config
         return (
             self._core.log.last_index - self.index >= config.uncommitted_entries_max
@@ -110,8 +104,7 @@ class Durability:
     def changed(self, size: int = 0) -> None:
         """Queue a write of the term, the vote, the commit index and any new entries.
 
-        `size` is the size in bytes of the new entries or snapshot data. These bytes count as
-        pending until the write is durable.
+        `size` is the number of bytes of new entries or snapshot data.
         """
         self._dirty = True
         self._taken_size += size
@@ -127,9 +120,8 @@ class Durability:
     def term_began(self) -> None:
         """Queue a write of a new term, and drop the withheld messages of earlier terms.
 
-        A message is withheld until the writes that it depends on are durable. The dropped messages
-        are obsolete. A withheld acknowledgement of entries could even be wrong, because the new
-        leader may replace the acknowledged entries before they are durable.
+        A withheld acknowledgement could be wrong, because the new leader may replace the
+        acknowledged entries before they are durable.
         """
         term = self._core.term
         if self._gate:
@@ -142,10 +134,7 @@ class Durability:
         self._unsaved_from = min(self._unsaved_from, index)
 
     def compacted(self, snapshot: Snapshot) -> None:
-        """Queue a disk write for a snapshot that this server created by compacting its log.
-
-        The write keeps the log entries that follow the snapshot.
-        """
+        """Queue the write of this server's own snapshot, which keeps the entries that follow it."""
         self._snapshot = snapshot
         self._compaction = self._seq + 1, len(snapshot.data)
         self.changed()
@@ -159,8 +148,7 @@ class Durability:
     def replaced(self, snapshot: Snapshot, kept: int) -> None:
         """Record that a snapshot from the leader has replaced the log; queue the snapshot's write.
 
-        The old log is known to match the leader's log up to the index `kept`. Entries after `kept`
-        no longer count as durable.
+        The old log is known to match the leader's log up to the index `kept`.
         """
         self._take_back(kept)
         self._snapshot = self.snapshot_due = snapshot
@@ -181,12 +169,9 @@ class Durability:
     def _take_back(self, index: int) -> None:
         """Lower the durable index to at most `index`, because the later entries were removed.
 
-        Writes that are already in progress will not raise the durable index above `index` either.
-
-        Some acknowledgements to the leader may be queued until a disk write is durable. Those
-        acknowledgements stay queued, because they are still correct. They cover only entries that
-        match the current leader's log, and a leader never replaces entries in its own log.
-        Acknowledgements from earlier terms were already dropped.
+        Withheld acknowledgements stay queued, because they are still correct. They cover only
+        entries that match the current leader's log, and a leader never replaces entries in its own
+        log. Acknowledgements from earlier terms were already dropped.
         """
         self.index = min(self.index, index)
         self._outstanding = deque(
@@ -217,8 +202,7 @@ class Durability:
         """Withhold `message` until all currently pending writes are durable, and then send it.
 
         A candidate also sends its vote for itself through this method, because a vote counts only
-        once it is durable. If `Config.gated_messages_max` messages are already waiting, `message`
-        is dropped. The candidate's vote for itself is never dropped because of this limit.
+        once it is durable. That vote is never dropped.
         """
         core, seq = self._core, self._seq + self._dirty
         if seq <= self._confirmed:
@@ -231,10 +215,7 @@ class Durability:
     def acknowledge(self, leader: str, index: int) -> None:
         """Send the leader an acknowledgement of the entries up to `index` once they are durable.
 
-        Messages wait in a queue until their disk write is durable. If the last queued message is an
-        acknowledgement for the same write, leader and term, this method sets that message's index
-        to `index` instead of queuing a new message. A queued acknowledgement whose index is above
-        `index` is never modified.
+        Consecutive acknowledgements that wait for the same write become one message.
         """
         core, gate = self._core, self._gate
         if gate and gate[-1][0] == self._seq + self._dirty:
@@ -255,12 +236,7 @@ class Durability:
     def confirm(self, seq: Any, now: Time) -> Snapshot | None:
         """Record that all writes up to and including `Persist(seq)` are durable.
 
-        Returns:
-            The snapshot that was received from the leader, if that snapshot has just become
-            durable; otherwise None.
-
-        Raises:
-            UnknownSequence: `poll` has never returned a `Persist` with the sequence number `seq`.
+        Return the leader's snapshot if it has just become durable, and otherwise None.
         """
         if type(seq) is not int or not 0 < seq <= self._seq:
             raise UnknownSequence(

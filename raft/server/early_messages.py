@@ -20,8 +20,6 @@ from raft.server.core import Core
 class EarlyMessages:
     """A follower's buffer for out-of-order messages from the current leader.
 
-    A message waits in the buffer until the log entries that the message depends on have arrived.
-
     Attributes:
         messages: Maps a log index to a pair (message, size). The message can be handled once the
             follower's log reaches that index. The buffer is full once it holds
@@ -40,17 +38,9 @@ class EarlyMessages:
     def keep(self, message: AppendEntries | TimeoutNow, index: int, size: int) -> bool:
         """Buffer an out-of-order message until the log reaches `index`.
 
-        Return False if the message was not buffered and the caller must handle the message now.
-        There are three such cases:
-
-        - The log has already reached `index`.
-        - The buffer is full, and no message is waiting for `index` yet.
-        - Entries have been missing for a heartbeat interval. The follower then rejects an
-          `AppendEntries`, so that the leader resends the entries. This case occurs at most once per
-          interval.
-
-        Otherwise, if another message is already waiting for `index`, the new message is dropped and
-        the result is True. `size` is the size of the message's entries in bytes.
+        Return False if the caller must handle the message now. If another message is already
+        waiting for `index`, the new one is dropped and the result is True. `size` is the size of
+        the message's entries in bytes.
         """
         core, config, messages = self._core, self._core.config, self.messages
         if index <= core.log.last_index:
@@ -74,12 +64,7 @@ class EarlyMessages:
         return True
 
     def pop(self) -> AppendEntries | TimeoutNow | None:
-        """Remove and return the next buffered message that can be processed, or return None.
-
-        Each buffered message waits for a log index, and can be processed once the local log has
-        reached that index. The message that waits for the lowest index is returned first. If the
-        term has changed, all buffered messages are discarded.
-        """
+        """Remove and return the next buffered message that can be processed, or return None."""
         first = min(self.messages)
         if self._term != self._core.term:
             self._forget()

@@ -38,16 +38,9 @@ NO_REFUSAL, NOT_A_MEMBER = Refusal.NONE, Refusal.NOT_A_MEMBER
 class Elections:
     """Starts an election after an election timeout, and responds to other servers' vote requests.
 
-    Args:
-        core: This server's Raft state, such as its term and log.
-        durability: Withholds votes and vote requests until the state that they report is durable.
-        applying: The component that advances this server's commit index. An election can advance
-            that index, because vote requests and vote responses carry the sender's commit index.
-        begin_leading: Called when an election is won.
-        end_leading: Called before a leader becomes a follower.
-        not_a_member: Called when a campaign fails and a voter has reported that its configuration
-            does not contain this server.
-        restarted: Whether the server restarted from a stored state with a nonzero term.
+    `begin_leading` is called when an election is won, and `end_leading` before a leader becomes a
+    follower. `not_a_member` is called when a campaign fails and a voter has reported that its
+    configuration does not contain this server. `restarted` means that the stored term was not 0.
 
     Attributes:
         peer_commit: The highest commit index in a voter's response. That voter has stored the
@@ -149,11 +142,7 @@ class Elections:
     # --- timers
 
     def _draw_timeout(self) -> None:
-        """Restart the timer with a new randomized election timeout (paper 5.2).
-
-        A call of `rearm` or a message from the leader also restarts the timer, but does not choose
-        a new timeout.
-        """
+        """Restart the timer with a new randomized election timeout (paper 5.2)."""
         core = self._core
         low, high = core.config.election_timeout, core.config.election_timeout_limit
         self._timeout = low + (high - low) * core.rng.random()
@@ -162,8 +151,7 @@ class Elections:
     def on_reload(self, before: Config) -> None:
         """Choose a new random election timeout if the new `Config` changes the timeout's range.
 
-        `before` is the previous `Config`. The time that has already elapsed counts towards the new
-        timeout.
+        The time that has already elapsed counts towards the new timeout.
         """
         config, since = self._core.config, self._waiting_since
         timeouts = (before.election_timeout, before.election_timeout_limit)
@@ -194,12 +182,7 @@ class Elections:
 
     @property
     def is_promotable(self) -> bool:
-        """Whether this server may start an election.
-
-        The server must be a voter, but not a witness, and its term must be below `TERM_MAX`. The
-        server must not have lost entries that it acknowledged, or lack any of the cluster's first
-        commands. It must also not be writing a snapshot from a leader to disk.
-        """
+        """Whether this server may start an election."""
         core = self._core
         return (
             core.is_electable
@@ -210,10 +193,7 @@ class Elections:
         )
 
     def next_timeout(self) -> float | None:
-        """Return the time at which the election timeout expires.
-
-        Return None if this server is quiescent, waits for its turn, or may not start an election.
-        """
+        """Return the time at which the election timeout expires; None if the timer is stopped."""
         core = self._core
         if core.quiescent or self.is_waiting or not self.is_promotable:
             return None
@@ -236,11 +216,7 @@ class Elections:
             self.take_turn(core.now)
 
     def take_turn(self, now: float) -> None:
-        """Campaign after an election timeout.
-
-        If this server has not yet applied a committed configuration change, restart the timer
-        instead. Otherwise the server could be elected under an outdated configuration.
-        """
+        """Campaign after an election timeout, or restart the timer if this server may not yet."""
         core = self._core
         core.clock(now)
         if not self.may_take_over():
@@ -281,10 +257,7 @@ class Elections:
         return self.is_promotable and not self._has_unapplied_configuration()
 
     def campaign(self, cause: Cause) -> None:
-        """Start an election.
-
-        If `Config.pre_vote` is set, a pre-vote comes first, except in a leadership transfer.
-        """
+        """Start an election."""
         transfer = cause is Cause.TRANSFER
         if self._core.config.pre_vote and not transfer:
             self._ask_in_advance(cause)
@@ -303,11 +276,7 @@ class Elections:
         self.on_pre_vote_response(own)
 
     def _ask(self, cause: Cause, *, transfer: bool = False) -> None:
-        """Become a candidate, and request votes (Raft paper, section 5.2).
-
-        The requests are sent only after this server's pending writes, such as the new term, are
-        durable.
-        """
+        """Become a candidate, and request votes once the new term is durable (paper 5.2)."""
         core = self._core
         core.stats.elections += 1
         self._become_candidate(cause)
@@ -330,11 +299,7 @@ class Elections:
             )
 
     def _claims(self) -> tuple[int, int, int, int, int]:
-        """Return the five values that this server sends in vote requests and pre-vote requests.
-
-        The values are the last log index, the last log term, the commit index, the term of the
-        entry at the commit index, and this server's election priority.
-        """
+        """Return the fields that vote requests and pre-vote requests share."""
         core = self._core
         log = core.log
         return log.last_index, log.last_term, core.commit, core.commit_term, core.config.priority
@@ -359,9 +324,7 @@ class Elections:
     def _wins_by(self, message: RequestVoteResponse | RequestPreVoteResponse) -> bool:
         """Count a voter's response; return whether this server has won the pre-vote or election.
 
-        Repeated responses from the same voter are ignored. If the server has lost, it becomes a
-        follower and waits for a leader or for the next election timeout. Even with a quorum of
-        votes, this server does not win until it has applied all committed configuration entries.
+        If the server has lost, it becomes a follower.
         """
         core, configuration = self._core, self._core.configuration
         if message.source not in configuration.all_voters:
@@ -388,10 +351,7 @@ class Elections:
     # --- voters
 
     def _hears_leader(self, now: float) -> bool:
-        """Return whether this server is the leader, or is in recent contact with the leader.
-
-        The contact is recent if it is less than `Config.election_timeout` before `now`.
-        """
+        """Return whether this server is the leader, or is in recent contact with the leader."""
         core = self._core
         if core.role is LEADER:
             return True
@@ -399,13 +359,10 @@ class Elections:
         return core.leader is not None and silence < core.config.election_timeout
 
     def sticky_refusal(self, message: RequestVote | RequestPreVote) -> Refusal:
-        """Apply leader stickiness to a vote request or pre-vote request from a later term.
-
-        Return the reason for denying the vote, or `Refusal.NONE` if stickiness does not apply.
+        """Return why leader stickiness denies a request from a later term, or `Refusal.NONE`.
 
         Leader stickiness (dissertation 4.2.3) means that a server denies its vote while it is in
-        contact with a leader. Stickiness does not apply to a request from the leader itself, or to
-        a request caused by a leadership transfer.
+        contact with a leader.
 
         If `Config.check_quorum` is false, stickiness is disabled for both votes and pre-votes. The
         reason is that a leader without check-quorum does not step down when it loses its quorum.
@@ -468,8 +425,7 @@ class Elections:
 
         A granted pre-vote carries the request's term. If that response carried the voter's term,
         the candidate would discard the response as stale. A denied pre-vote carries the voter's
-        term, so that a candidate in an earlier term learns that term. A response to a `RequestVote`
-        carries the request's term or the voter's term, whichever is later.
+        term, so that a candidate in an earlier term learns that term.
         """
         core = self._core
         granted = refusal is NO_REFUSAL

@@ -1,7 +1,5 @@
 """The follower's side of replication: append the leader's entries if the logs match.
 
-This module implements the consistency check, truncation and acknowledgements.
-
 Source: Raft paper 5.3 and figure 2 (AppendEntries); etcd-io/raft log.go for the hint in a
 rejection, which tells the leader which index to try next.
 """
@@ -47,11 +45,7 @@ class Following:
     # --- entries
 
     def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot path: not split up
-        """Append and acknowledge the leader's entries if the consistency check passes.
-
-        The leader's entries replace any conflicting local entries. The message is dropped if its
-        entries are invalid or make this witness a full member, or if the disk is too far behind.
-        """
+        """Append and acknowledge the leader's entries if the consistency check passes."""
         core, entries = self._core, message.entries
         count = len(entries.payloads)
         if count and not self._is_sound(message):
@@ -91,11 +85,7 @@ class Following:
         self._durability.acknowledge(message.source, last_new)
 
     def _on_first_match(self, message: AppendEntries) -> None:
-        """Record that an `AppendEntries` passed the log consistency check in this term.
-
-        If this server's election priority (`Config.priority`) is not 0, also send the leader a
-        heartbeat response that reports the priority.
-        """
+        """Record that an `AppendEntries` passed the log consistency check in this term."""
         self._agreed_term = message.term
         if self._core.config.priority:
             # The group may quiesce before the first heartbeat requests a response.
@@ -115,11 +105,7 @@ class Following:
         )
 
     def _is_sound(self, message: AppendEntries) -> bool:
-        """Return whether a correct leader could have sent the entries in `message`.
-
-        The entries must begin at `prev_index + 1`, their terms must lie between `prev_term` and the
-        message's term inclusive, and every configuration must have a voter.
-        """
+        """Return whether a correct leader could have sent the entries in `message`."""
         entries = message.entries
         runs, marks = entries.runs, entries.marks
         return (
@@ -149,13 +135,7 @@ class Following:
         self._durability.changed(new.size)
 
     def _on_mismatch(self, message: AppendEntries) -> None:
-        """Handle an `AppendEntries` that failed the consistency check.
-
-        If the message may have overtaken an earlier `AppendEntries`, try to buffer the message
-        until the missing entries arrive (see `EarlyMessages.keep`). Otherwise, or if buffering
-        fails, reject the message. The rejection contains a hint for the index that the leader
-        should probe next.
-        """
+        """Buffer or reject an `AppendEntries` that failed the consistency check."""
         core = self._core
         if self._comes_early(message):
             return
@@ -172,9 +152,7 @@ class Following:
     def on_heartbeat(self, message: Heartbeat) -> None:
         """Accept the sender as the leader, and advance the commit index to `message.commit`.
 
-        `message.match` is the last index that this server has acknowledged to the leader. If that
-        index is beyond the end of the log, this server has lost entries. The server then reports
-        the loss, and does not advance the commit index.
+        If the log ends before `message.match`, report the lost entries instead.
         """
         core = self._core
         if message.commit > message.match:
@@ -208,11 +186,7 @@ class Following:
         self.respond(leader, 0)
 
     def respond(self, leader: str, heartbeat_round: int) -> None:
-        """Send the leader a `HeartbeatResponse` for `heartbeat_round`.
-
-        The response also reports this server's election priority, and whether this server has lost
-        acknowledged entries.
-        """
+        """Send the leader a `HeartbeatResponse` for `heartbeat_round`."""
         core = self._core
         core.send(
             HeartbeatResponse(

@@ -25,9 +25,7 @@ from raft.stored import Snapshot, SnapshotData, SnapshotFile
 def complete_configuration(core: Core, configuration: Configuration) -> Configuration:
     """Return `configuration` with any missing cluster ID, addresses and metadata filled in.
 
-    The missing values come from this server's cluster ID and its latest configuration. Unless
-    `Config.reuse_ids` is true, the result also lists the IDs of former members as removed, to
-    prevent the reuse of these IDs.
+    Unless `Config.reuse_ids` is true, the result also lists the former members as removed.
     """
     if core.cluster_id and configuration.cluster_id not in ("", core.cluster_id):
         raise ValueError(f"the cluster ID is {core.cluster_id!r} and cannot change")

@@ -89,13 +89,7 @@ class Forwarding:
         return SendMessage(message)
 
     def forward(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Propose `payloads` locally or forward them to the leader; return the request number.
-
-        Raises:
-            ProposalDropped: `Config.forwarding` is false, too many earlier requests are pending, or
-                no leader is known. Also raised if this server is the leader and `Leader.propose`
-                drops the payloads.
-        """
+        """Propose `payloads` locally or forward them to the leader; return the request number."""
         core = self._core
         if not core.config.forwarding:
             raise ProposalDropped(Drop.FORWARDING_OFF, core.leader)
@@ -142,11 +136,7 @@ class Forwarding:
         return LogIds(self._core.term, first, first + len(payloads) - 1)
 
     def on_propose_response(self, message: ProposeResponse) -> None:
-        """Handle the leader's response to a batch of proposals that this server forwarded.
-
-        Record the batch's log indexes and term. If the leader rejected the batch, report the
-        proposals as dropped.
-        """
+        """Handle the leader's response to a batch of proposals that this server forwarded."""
         if self.on_response is not None:
             self.on_response(message)
         batch = self.batches.get(message.request)
@@ -160,11 +150,7 @@ class Forwarding:
         self.on_applied()
 
     def on_applied(self) -> None:
-        """Emit `ForwardFinished` for each batch of forwarded proposals that has been applied.
-
-        A batch counts as applied once this server has applied the last log index that the leader
-        assigned to the batch.
-        """
+        """Emit `ForwardFinished` for each batch of forwarded proposals that has been applied."""
         core = self._core
         for number, batch in list(self.batches.items()):
             ids = batch.ids
@@ -179,11 +165,7 @@ class Forwarding:
                 self._finish_in_parts(number, ids)
 
     def _finish_in_parts(self, number: int, ids: LogIds) -> None:
-        """Report the outcome of a forwarded batch that a later leader partly or fully overwrote.
-
-        The log entries that were not overwritten are reported as committed. The other entries are
-        reported as lost.
-        """
+        """Report the overwritten entries of a batch as lost, and any others as committed."""
         log = self._core.log
         lost = next(i for i in range(ids.first, ids.last + 1) if log.term_at(i) != ids.term)
         if lost > ids.first:

@@ -78,16 +78,9 @@ class Leader:
     # --- proposals
 
     def propose(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
-        """Append `payloads`, whose total size is `size` bytes, and start replicating them.
+        """Append and replicate `payloads`, of `size` bytes in total; return the first index.
 
-        Returns:
-            The index of the first entry.
-
-        Raises:
-            ProposalDropped: Leadership is being transferred, or the proposal would make the log's
-                unapplied entries exceed `Config.uncommitted_entries_max` or
-                `Config.uncommitted_size_max`. These two limits are not checked if every entry in
-                the log has already been applied.
+        `_check_room` may raise `ProposalDropped`, but its limits do not apply to an empty backlog.
         """
         core, log = self._core, self._core.log
         if core.applied < log.last_index or self._transfer.to is not None:
@@ -108,12 +101,7 @@ class Leader:
         return self._backlog_size
 
     def _check_room(self, count: int, size: int) -> None:
-        """Raise `ProposalDropped` unless `count` new entries totalling `size` bytes can be added.
-
-        Entries are not accepted during a leadership transfer, or if the unapplied entries would
-        exceed `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`. The size limit is
-        not checked if `size` is 0, or if the total size of the unapplied proposals is 0.
-        """
+        """Raise `ProposalDropped` unless `count` entries totalling `size` bytes can be added."""
         self._check_no_transfer()
         core, config = self._core, self._core.config
         waiting, waiting_size = core.log.last_index - core.applied, self._backlog_size
@@ -125,12 +113,7 @@ class Leader:
             raise ProposalDropped(Drop.DISK_BEHIND if disk_behind else Drop.BACKLOG_FULL, core.id)
 
     def _report_room(self) -> None:
-        """Emit `BacklogDrained` if the leader can accept proposals again.
-
-        The leader can accept proposals if the number of unapplied entries is below
-        `Config.uncommitted_entries_max`, and their total size is below
-        `Config.uncommitted_size_max`.
-        """
+        """Emit `BacklogDrained` if the leader can accept proposals again."""
         core, config = self._core, self._core.config
         waiting = core.log.last_index - core.applied
         if waiting < config.uncommitted_entries_max and (
@@ -153,14 +136,7 @@ class Leader:
     # --- changes of the configuration
 
     def change(self, change: Change, expected_index: int | None, now: Time) -> LogId:
-        """Append the configuration that results from a change.
-
-        Raises:
-            ProposalDropped: Leadership is being transferred.
-            ChangePending: An earlier change may not have taken effect yet.
-            ConfigurationMismatch: The current configuration's index is not `expected_index`.
-            ChangeRefused: The current configuration doesn't allow the change.
-        """
+        """Append the configuration that results from a change; see `Raft.change` for the errors."""
         core = self._core
         self._check_no_transfer()
         if self._pending_change_index > core.applied:
@@ -176,13 +152,7 @@ class Leader:
         return LogId(core.term, index)
 
     def on_applied(self) -> None:
-        """Remove newly applied entries from the leader's backlog of pending proposals.
-
-        Those entries then no longer count towards the limits on pending proposals.
-
-        If an applied joint configuration has `auto_leave` set, also propose to leave the joint
-        configuration, unless a leadership transfer is pending.
-        """
+        """Remove applied entries from the backlog, and leave a joint configuration when due."""
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
             self._backlog_size -= backlog.popleft()[1]
@@ -213,8 +183,8 @@ class Leader:
     def _leave(self) -> None:
         """Step down because the new configuration removes or demotes this server.
 
-        The leader first sends its commit index to the followers. The leader also asks one follower
-        to campaign immediately, so that the cluster need not wait for an election timeout.
+        A follower is asked to campaign immediately, so that the cluster need not wait for an
+        election timeout.
         """
         core, peers = self._core, self.replication.peers.values()
         for peer in peers:
@@ -227,11 +197,8 @@ class Leader:
     def _ask_to_take_over(self, heirs: list[Progress]) -> None:
         """Ask one of the followers in `heirs` to campaign immediately.
 
-        The leader chooses the follower to which it has sent the most entries.
-
-        Before sending `TimeoutNow`, the leader sends that follower as many of the remaining entries
-        as flow control allows. The follower may need those entries to win, because a server votes
-        only for a candidate whose log is at least as up to date as its own.
+        That follower is first sent its remaining entries. It may need them to win, because a server
+        votes only for a candidate whose log is at least as up to date as its own.
         """
         heir = max(heirs, key=lambda peer: peer.next)
         self.replication.flush(heir)
@@ -305,11 +272,7 @@ class Leader:
     # --- leadership transfer
 
     def transfer(self, to: str, now: Time) -> None:
-        """Transfer leadership to `to`, as soon as `to` has all entries (dissertation 3.10).
-
-        Raises:
-            TransferRefused: `to` is this server, is not a voter, or is a witness.
-        """
+        """Transfer leadership to `to`, as soon as `to` has all entries (dissertation 3.10)."""
         core = self._core
         if to == core.id:
             raise TransferRefused("the transfer target is already the leader")
@@ -328,12 +291,7 @@ class Leader:
             self.replication.nudge(peer)
 
     def resign(self, cause: Cause) -> None:
-        """Step down, and ask a follower to start an election immediately.
-
-        The follower must be a voter, but not a witness. The follower must also have responded
-        within the last election timeout, and must not have lost entries that it had acknowledged.
-        If there is no such follower, the leader still steps down.
-        """
+        """Step down, and ask a responsive voter, if there is one, to campaign immediately."""
         core = self._core
         since = core.now - core.config.election_timeout
         reachable = [
@@ -346,10 +304,7 @@ class Leader:
     # --- quiescence
 
     def has_live_quorum(self) -> bool:
-        """Return whether the reachable voters form a quorum.
-
-        A voter counts as reachable unless the application has reported the voter as unreachable.
-        """
+        """Return whether the voters that are not reported as unreachable form a quorum."""
         configuration, down = self._core.configuration, self._core.down
         return (
             quorum_reached(
@@ -360,13 +315,7 @@ class Leader:
         )
 
     def quiesce(self) -> bool:
-        """Stop the heartbeats if the cluster is idle; return whether they were stopped.
-
-        The cluster is idle if no work is pending, a quorum is reachable, and all reachable members
-        are up to date. The heartbeats continue if `Config.quiescence` is false, if the
-        configuration is joint, or if leadership could be transferred to a follower with a higher
-        priority.
-        """
+        """Stop the heartbeats if the cluster is idle; return whether they were stopped."""
         core = self._core
         peers = [peer for peer in self.replication.peers.values() if peer.id not in core.down]
         last = core.log.last_index
@@ -391,7 +340,7 @@ class Leader:
         return idle
 
     def wake(self) -> None:
-        """Resume heartbeats after quiescence, an idle period in which the leader sends none.
+        """Resume heartbeats after quiescence.
 
         No responses were expected while the cluster was quiescent. Each follower is therefore
         treated as if it had just responded, unless it was reported as unreachable.

@@ -31,9 +31,6 @@ ENTRY_OVERHEAD = 48
 class Log:
     """The consecutive log entries that are in memory.
 
-    The entry that directly precedes the first in-memory entry is called the base. The log stores
-    the base's index and term, but not its payload.
-
     Attributes:
         base_index: Index of the base entry; 0 if nothing was compacted.
         base_term: Term of the entry at `base_index`; 0 if nothing was compacted.
@@ -102,8 +99,7 @@ class Log:
     def entries_within(self, first: int, last: int, count_max: int, size_max: int) -> Entries:
         """Return the longest prefix of the entries from `first` to `last` that fits the limits.
 
-        The limits are `count_max` entries and `size_max` bytes. The result has at least one entry,
-        even if that entry exceeds `size_max`.
+        The result has at least one entry, even if that entry exceeds `size_max`.
         """
         if last >= first + count_max:
             last = first + count_max - 1
@@ -119,9 +115,7 @@ class Log:
     def base_within(self, first: int, last: int, size_max: int) -> int:
         """Return the index up to which to compact, so that the retained entries fit a size limit.
 
-        Counting back from the index `last`, retain as many entries as fit in `size_max` bytes.
-        Return the index just before the retained entries, which is never less than `first`. An
-        entry's size is its payload size plus `ENTRY_OVERHEAD`.
+        The retained entries end at `last`. The result is never less than `first`.
         """
         begin = first - self.base_index
         payloads = self._payloads[begin : last - self.base_index]
@@ -133,10 +127,7 @@ class Log:
         return self.base_within(max(self.base_index, index - count_max), index, size_max)
 
     def marks(self, first: int, last: int) -> tuple[Mark, ...]:
-        """Return the no-op entries and configuration entries at indexes `first` to `last`.
-
-        Each item is (index, configuration); the configuration is None for a no-op entry.
-        """
+        """Return the marks at the indexes `first` to `last`; see `raft.entries`."""
         return slice_marks(self._marks, first, last) if first <= self.last_mark else ()
 
     def has_configuration(self, first: int, last: int) -> bool:
@@ -144,10 +135,7 @@ class Log:
         return any(configuration is not None for _, configuration in self.marks(first, last))
 
     def configuration_at(self, index: int) -> tuple[int, Configuration] | None:
-        """Return the last configuration at or before `index`, as (log index, configuration).
-
-        The result is None if no such configuration entry is in memory.
-        """
+        """Return the last (index, configuration) in memory at or before `index`, or None."""
         for at, configuration in reversed(self.marks(self.base_index + 1, index)):
             if configuration is not None:
                 return at, configuration
@@ -165,8 +153,7 @@ class Log:
     def append(self, term: int, payloads: tuple[bytes, ...], size: int = -1) -> Entries:
         """Append a command entry for each payload, all in term `term`; return the new entries.
 
-        `size` is the total size of the payloads in bytes, or -1 if the caller has not computed the
-        size.
+        `size` is the total size of the payloads in bytes, or -1 if it is unknown.
         """
         first = self._grow(term, payloads)
         self._memo = Entries(first, ((first, term),), payloads, (), size)
@@ -175,10 +162,7 @@ class Log:
     def append_mark(
         self, term: int, configuration: Configuration | None = None, context: bytes = b""
     ) -> int:
-        """Append a configuration entry or a no-op entry, and return the entry's index.
-
-        The entry is a no-op if `configuration` is None. `context` is the entry's payload.
-        """
+        """Append a configuration entry, or a no-op entry for None; return the entry's index."""
         index = self._grow(term, (context,))
         self._marks.append((index, configuration))
         self.last_mark = index
@@ -245,9 +229,8 @@ class Log:
         """Return (index, term) of the last entry with index <= `index` and term <= `term`.
 
         The result is the highest index at which this log can match another log whose entry at
-        `index` has the term `term`. If `index` is below `base_index` (already compacted), the
-        result is `(index, 0)`. Otherwise, if even `base_term` is greater than `term`, the result is
-        `(base_index, base_term)`.
+        `index` has the term `term`. If `index` is already compacted, the result is `(index, 0)`.
+        Otherwise the search ends at the base.
         """
         index = min(index, self.last_index)
         found = self.term_at(index)

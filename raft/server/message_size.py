@@ -32,9 +32,7 @@ def _header_size(to: str, source: str) -> int:
 def _configuration_size(configuration: Configuration) -> int:
     """Return the maximum number of bytes that `configuration` adds to an encoded message.
 
-    The configuration is counted twice, because `raft.codec` may encode two copies.
-    The first copy omits the cluster ID and the IDs of removed servers. The second copy is appended
-    to the message, and includes those IDs.
+    The configuration is counted twice, because `raft.packing.pack_supplement` may repeat it.
     """
     return 2 * (len(configuration.encode()) + LENGTH_SIZE)
 
@@ -77,9 +75,8 @@ def proposal_room(config: Config, to: str, source: str) -> int:
 def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:
     """Return the chunk size in bytes for a snapshot that contains `configuration`.
 
-    The size is `Config.snapshot_chunk_size`, reduced so that each message fits in
-    `Config.append_size_max`. The size is not reduced if `Config.append_size_max` is below
-    `ENCODED_LIMIT_MIN`, or if the message's other fields leave no room for a chunk.
+    The size is reduced so that each message fits in `Config.append_size_max`, if that limit leaves
+    room for a chunk.
     """
     room = config.append_size_max - _header_size(to, source) - _configuration_size(configuration)
     if config.append_size_max < ENCODED_LIMIT_MIN or room <= 0:

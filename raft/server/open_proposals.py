@@ -39,21 +39,13 @@ class OpenProposals:
             self.ranges.append(LogIds(term, first, core.log.last_index))
 
     def on_applied(self) -> None:
-        """Emit `ProposalsLost` for the proposed entries that can no longer be committed.
-
-        A proposed entry is lost if a different entry was applied at its index, or if an entry of a
-        later term was applied at a lower index.
-        """
+        """Emit `ProposalsLost` for the proposed entries that can no longer be committed."""
         ranges, self.ranges = self.ranges, []
         for ids in ranges:
             self._decide(ids)
 
     def _decide(self, ids: LogIds) -> None:
-        """Emit `ProposalsLost` for the proposed entries in `ids` that can no longer commit.
-
-        Entries whose outcome is still unknown remain tracked. If one entry of `ids` is lost, all
-        later entries of `ids` are lost too.
-        """
+        """Report the entries in `ids` that are lost, and keep tracking the undecided ones."""
         core, applied = self._core, self._core.applied
         term_at = core.log.term_at
         if ids.first > applied:
@@ -104,12 +96,8 @@ class OpenProposals:
     def replaced(self, index: int, term: int) -> None:
         """Report tracked proposals as lost or expired when a leader's snapshot replaces the log.
 
-        An expired proposal has an unknown outcome, and a lost proposal will never be committed.
-
-        - A proposal before `index` expires.
-        - The proposal at `index` expires if it has the snapshot's term. Otherwise that proposal is
-          lost, and so are the later proposals from the same term as that proposal.
-        - Any other proposal after `index` is lost if its term is earlier than the snapshot's term.
+        A proposal that the snapshot may include expires, because its outcome is unknown. A proposal
+        that conflicts with the snapshot's last entry is lost.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

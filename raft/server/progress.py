@@ -1,8 +1,5 @@
 """A leader's view of one follower: its replicated entries, messages in flight and flow control.
 
-This module implements the replication states (probe, replicate and snapshot), and tracks the
-messages that the follower has not yet acknowledged (the in-flight window).
-
 Source: Raft dissertation 10.2.2 (pipelining); etcd-io/raft tracker/progress.go, inflights.go.
 """
 
@@ -36,11 +33,9 @@ class Progress:
     """The leader's record of one follower's replication progress.
 
     Attributes:
-        id: The follower's server ID.
         match: The last index up to which the follower's durable log matches the leader's (the
             paper's matchIndex). Invariant: match < next.
         next: Index of the next entry to send (nextIndex).
-        state: The replication state: PROBE, REPLICATE or SNAPSHOT.
         paused: Whether sending entries is paused until the follower responds to the last
             `AppendEntries` or to a heartbeat; used only in the PROBE state.
         probe_due: Whether to send an `AppendEntries` even if there are no new entries, for example
@@ -156,10 +151,7 @@ class Progress:
         return self.inflight_size - self._sizes[-1]
 
     def acknowledged(self, index: int) -> bool:
-        """Record that the follower has all entries up to `index`.
-
-        Return whether the follower's match index increased.
-        """
+        """Record that the follower has the entries up to `index`; return whether `match` rose."""
         ends = self.ends
         if ends and ends[0] <= index:
             if ends[-1] <= index:
@@ -209,10 +201,7 @@ class Progress:
         self.probe()
 
     def probe(self) -> None:
-        """Enter the PROBE state, to find where the follower's log matches the leader's log.
-
-        The next index is reset to the match index plus 1.
-        """
+        """Enter the PROBE state, to find where the follower's log matches the leader's log."""
         self._enter(PROBE)
         self.next = self.match + 1
         self.sent_commit = min(self.sent_commit, self.match)
@@ -225,10 +214,7 @@ class Progress:
         self.next = self.match + 1
 
     def send_snapshot(self, sending: Any, index: int) -> None:
-        """Enter the state `SNAPSHOT`, in which the follower is sent a snapshot instead of entries.
-
-        `index` is the last log index that the snapshot covers.
-        """
+        """Enter the SNAPSHOT state, for a snapshot that covers the log up to `index`."""
         self._enter(SNAPSHOT)
         self.next = index + 1
         self.sending = sending

@@ -72,12 +72,7 @@ class Reads:
     # --- local reads
 
     def read(self, now: Time, *, lease: bool) -> int:
-        """Begin a linearizable read, and return the request number that identifies the read.
-
-        Raises:
-            ReadRefused: Too many reads are pending, or `lease` is true although
-                `Config.lease_reads` is false.
-        """
+        """Begin a linearizable read, and return the request number that identifies the read."""
         core, leader = self._core, self.leader
         if lease and not core.config.lease_reads:
             raise ReadRefused(
@@ -97,10 +92,7 @@ class Reads:
         return number
 
     def _ask(self) -> None:
-        """Request a read index for the local reads for which no request has been made yet.
-
-        Nothing is requested while the leader is unknown.
-        """
+        """Request a read index for the local reads that lack a request, if the leader is known."""
         core = self._core
         if not self._unasked or core.leader is None:
             return
@@ -153,12 +145,7 @@ class Reads:
         self._core.emit(ReadFailed(number, reason, self._core.leader))
 
     def on_applied(self) -> None:
-        """Complete the reads whose read index is now applied.
-
-        A new leader postpones reads until it has committed an entry in its current term. If that
-        entry is now committed, this method also resumes the postponed reads, which then wait for a
-        quorum to confirm the leadership.
-        """
+        """Complete the reads whose read index is now applied, and resume the postponed reads."""
         if self._answered:
             answered, self._answered = self._answered, []
             for number, index in answered:
@@ -202,10 +189,8 @@ class Reads:
     def on_heartbeat(self) -> None:
         """Resend the `ReadIndex` requests that the leader rejected or has not responded to.
 
-        A request without a response is resent after half an election timeout. The resent request
-        has the same request number, so a late response to the first copy is still valid. If the
-        leader rejected a request, the reads that were waiting for that request are batched into a
-        new request.
+        A resent request keeps its number, so a late response to the first copy is still valid. The
+        reads of a rejected request are batched into a new request.
         """
         self._ask()
         if self._asked:
@@ -227,13 +212,7 @@ class Reads:
     # --- the leader's part
 
     def _serve(self, source: str, number: int) -> None:
-        """Queue a read until a quorum confirms that this server is still the leader.
-
-        `source` is the requesting server, and `number` is the request number. The current commit
-        index is recorded as the read index. The requesting server must apply its log up to that
-        index before serving the read. If this leader has not yet committed an entry of its term,
-        the read is postponed until such an entry is committed.
-        """
+        """Queue a read until a quorum confirms that this server is still the leader."""
         leader = self.leader
         assert leader is not None
         if leader.has_committed:
@@ -243,22 +222,14 @@ class Reads:
             self.postponed.append((source, number))
 
     def on_confirmed(self, confirmed: int) -> None:
-        """Respond to the read index requests that a quorum has now confirmed.
-
-        A quorum has acknowledged the heartbeat round `confirmed`. This confirms every request that
-        was waiting for that round or an earlier round.
-        """
+        """Respond to the requests that waited for a heartbeat round up to `confirmed`."""
         unconfirmed = self.unconfirmed
         while unconfirmed and unconfirmed[0][0] <= confirmed:
             _, index, source, number = unconfirmed.popleft()
             self._answer(source, number, index)
 
     def _answer(self, source: str, number: int, index: int) -> None:
-        """Deliver the read index `index` to the server `source`, which requested a read.
-
-        `number` is the request number. If `source` is another server, send a `ReadIndexResponse`.
-        If `source` is this server, emit `ReadReady` once `index` is applied.
-        """
+        """Deliver the read index `index` to the server `source`, which may be this server."""
         core = self._core
         if source != core.id:
             core.send(ReadIndexResponse(source, core.id, core.term, number, index))
@@ -269,10 +240,7 @@ class Reads:
             core.emit(ReadReady(number, index))
 
     def on_read_index(self, message: ReadIndex) -> None:
-        """Serve a follower's `ReadIndex` request.
-
-        The request is rejected if this server is not the leader or has too many pending reads.
-        """
+        """Serve or reject a follower's `ReadIndex` request."""
         core = self._core
         waiting = len(self.unconfirmed) + len(self.postponed)
         if self.leader is None or waiting >= core.config.reads_max:
@@ -286,23 +254,14 @@ class Reads:
             self.leader.rounds.confirm()
 
     def _confirms_leadership(self, message: ReadIndex) -> bool:
-        """Return whether a follower's `ReadIndex` request alone confirms this server's leadership.
-
-        The request must have this leader's term, and the follower and the leader together must form
-        a quorum.
-        """
+        """Return whether a follower's `ReadIndex` request alone confirms the leadership."""
         core = self._core
         configuration, pair = core.configuration, {core.id: True, message.source: True}
         result = vote_result(pair, configuration.voters, configuration.voters_outgoing)
         return message.term == core.term and result is VoteResult.WON
 
     def on_read_index_response(self, message: ReadIndexResponse) -> None:
-        """Handle the leader's response to a `ReadIndex` request.
-
-        One request can cover several local reads. Those reads complete once this server has applied
-        the log up to the read index. If the leader rejected the request, the reads are retried at
-        the next heartbeat.
-        """
+        """Handle the leader's response to a `ReadIndex` request, which can cover several reads."""
         if message.request not in self._asked or message.request == self._joinable:
             return  # A duplicate, or the response to a request from before a restart.
         if message.source != self._core.leader:

@@ -1,7 +1,5 @@
 """The leader's side of replication, which sends entries and advances the commit index.
 
-This module holds the followers' progress, builds their messages and applies the commit rule.
-
 Messages are built lazily. The output queue holds one placeholder (an "intent") for each follower
 that is due to receive entries, a commit index or a heartbeat. The follower's message is built only
 when the driver calls `poll` and the placeholder reaches the front of the queue. A thousand
@@ -50,10 +48,7 @@ _REPEATED_PROBE_SIZE: Final = 256
 
 
 def _window(config: Config) -> tuple[int, int, int]:
-    """Return the flow control limits for one follower.
-
-    The limits are the number of messages in flight, the bytes in flight, and the bytes per message.
-    """
+    """Return the flow control limits for one follower."""
     return config.inflight_messages_max, config.inflight_size_max, config.append_size_max
 
 
@@ -90,12 +85,7 @@ class Replication:
     # --- members
 
     def update_members(self, next_index: int) -> None:
-        """Update `peers` to match the current cluster configuration.
-
-        Replication to a new member starts at `next_index`. A removed member is sent a final
-        heartbeat if its log is known to contain the entry that removes the member; see
-        `_say_goodbye`.
-        """
+        """Update `peers` to match the configuration. A new member starts at `next_index`."""
         core = self._core
         configuration, before = core.configuration, self.peers
         self.peers = {}
@@ -124,10 +114,7 @@ class Replication:
     # --- quorums
 
     def committed_index(self) -> int:
-        """Return the highest index that is durable on a quorum of the voters.
-
-        If this server is a voter, its durable index counts like a follower's match index.
-        """
+        """Return the highest index that is durable on a quorum of the voters."""
         self._own.match = self._durability.index
         matches = []
         for voter in self._voters:
@@ -144,11 +131,9 @@ class Replication:
         return quorum_reached(rounds)
 
     def quorum_heard_at(self) -> float:
-        """Return the time of the leader's last contact with a quorum.
+        """Return the latest time at or after which a quorum has responded.
 
-        The result is the latest time T such that a quorum of the voters has responded at or after
-        T. The leader counts as having responded just now. The time is in seconds, on the same clock
-        as the `now` arguments.
+        The leader counts as having responded just now.
         """
         heard_at = quorum_reached(
             [peer.heard_at for peer in self._voters], [peer.heard_at for peer in self._outgoing]
@@ -170,11 +155,7 @@ class Replication:
                     self.nudge(peer)
 
     def on_persisted(self) -> None:
-        """Try to advance the commit index after the leader has persisted more of its own log.
-
-        If the cluster has several voters, the leader alone is not a quorum. This method then does
-        nothing unless a follower has acknowledged an uncommitted entry.
-        """
+        """Try to advance the commit index after the leader has persisted more of its own log."""
         commit, may_commit = self._core.commit, len(self._voters) == 1
         for peer in self.peers.values():
             if peer.match > commit:
@@ -187,11 +168,7 @@ class Replication:
     # --- sending
 
     def nudge(self, peer: Progress) -> None:
-        """Schedule a message to the follower `peer`, unless one is already scheduled.
-
-        The message is built later, when the driver calls `Raft.poll`. The message carries the
-        entries, commit index or heartbeat that the follower needs at that time.
-        """
+        """Schedule a message to `peer`, unless one is scheduled. `Raft.poll` builds it later."""
         if not peer.queued:
             peer.queued = True
             self._core.outputs.append(peer.intent)
@@ -241,11 +218,7 @@ class Replication:
     def _chunk_output(
         self, peer: Progress, message: InstallSnapshot
     ) -> SendMessage | SnapshotChunkRequested:
-        """Return the output for one chunk of a snapshot.
-
-        The output is a `SendMessage` if the snapshot is in memory. If the snapshot is in a file,
-        the output is a `SnapshotChunkRequested`, which requests that the driver read the chunk.
-        """
+        """Return the output that sends a snapshot's chunk, or asks the driver to read it first."""
         if peer.sending.file is not None:
             size = peer.sending.end - message.offset
             return SnapshotChunkRequested(peer.sending.file, message.offset, size, message)
@@ -253,11 +226,7 @@ class Replication:
         return SendMessage(message)
 
     def flush(self, peer: Progress) -> None:
-        """Build and queue messages with all entries that were not yet sent to a follower.
-
-        Sending stops at the limits on messages and bytes in flight. Nothing is sent unless the
-        follower is in the REPLICATE state.
-        """
+        """Queue messages with all unsent entries for a follower, as far as flow control allows."""
         while peer.state is REPLICATE and peer.next <= self._core.log.last_index:
             message = self._next_entries(peer)
             if message is None:
@@ -265,10 +234,7 @@ class Replication:
             self._core.send(message)
 
     def heartbeat(self, peer: Progress, round_due: int) -> Heartbeat:
-        """Return a heartbeat of round `round_due` for the follower `peer`.
-
-        The heartbeat's commit index is at most the follower's match index.
-        """
+        """Return a heartbeat of round `round_due` for the follower `peer`."""
         core = self._core
         peer.window.heartbeat_sent(round_due, core.now)
         commit = core.commit
@@ -281,13 +247,10 @@ class Replication:
         )
 
     def _next_entries(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return the next message for a follower in the REPLICATE (pipelining) state.
+        """Return the next message for a follower in the REPLICATE (pipelining) state, or None.
 
-        The message carries new entries if there are any and the in-flight limits allow it.
-        Otherwise, if `peer.probe_due` is set, the message is an empty `AppendEntries`, which
-        detects lost messages. If the follower's next entry has been compacted, this method tries to
-        start a snapshot transfer instead of returning either message. Return None if there is
-        nothing to send.
+        If no entries can be sent and `peer.probe_due` is set, the message is an empty
+        `AppendEntries`, which detects lost messages.
         """
         log, config = self._core.log, self._core.config
         first, last = peer.next, self._witness_limit() if peer.is_witness else log.last_index
@@ -319,9 +282,8 @@ class Replication:
         """Return an `AppendEntries` that tests whether the logs match at `peer.next - 1`.
 
         Probes are repeated, so the message carries only a few small entries. If the entries are
-        compacted, this method tries to start a snapshot transfer instead. The result is None if
-        replication to the follower is paused. The result is also None if the follower is known to
-        be up to date and `peer.probe_due` is false.
+        compacted, this method tries to start a snapshot transfer instead. The result is None if no
+        probe is due.
         """
         log = self._core.log
         first, last = peer.next, self._witness_limit() if peer.is_witness else log.last_index
@@ -402,9 +364,7 @@ class Replication:
     # --- snapshots
 
     def keep_for_followers(self, base: int) -> int:
-        """Return the index up to which the log may be compacted.
-
-        `base` is the index up to which the caller wants to compact. The result is at most `base`.
+        """Return the index, at most `base`, up to which the log may be compacted.
 
         A follower that was sent a snapshot needs the log entries after the snapshot's index in
         order to catch up. Those entries are kept while the follower is responsive, up to a total of
@@ -429,8 +389,7 @@ class Replication:
     def _begin_snapshot(self, peer: Progress) -> InstallSnapshot | None:
         """Start a snapshot transfer to a follower whose next entry has been compacted.
 
-        Return the first chunk's message, or None if the follower has not responded within the
-        election timeout or has recently rejected a snapshot.
+        Return the first chunk's message, or None if the transfer must wait.
         """
         core, snapshot = self._core, self._core.snapshot
         assert snapshot is not None
@@ -479,10 +438,7 @@ class Replication:
             self.nudge(peer)
 
     def snapshot_failed(self, follower: str, *, is_damaged: bool = False) -> None:
-        """Abort the snapshot transfer to `follower`, if there is one.
-
-        Replication to the follower is paused until the follower responds to a heartbeat.
-        """
+        """Abort any snapshot transfer to `follower`, and pause until it responds to a heartbeat."""
         core, peer = self._core, self.peers.get(follower)
         if peer is not None and peer.state is SNAPSHOT:
             if is_damaged and peer.sending.snapshot is core.snapshot:
@@ -494,11 +450,7 @@ class Replication:
     # --- responses
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:  # noqa: C901  # hot path
-        """Handle a follower's response to `AppendEntries`.
-
-        A success advances the follower's match index, and possibly the commit index. After a
-        rejection that is not stale, the leader retries at an earlier log index.
-        """
+        """Handle a follower's response to `AppendEntries`."""
         core, peer = self._core, self.peers.get(message.source) or self.peer_of(message)
         if peer is None:
             return
@@ -543,22 +495,16 @@ class Replication:
         )
 
     def hand_over(self, transferee: Progress) -> None:
-        """Send `TimeoutNow` to the target of a leadership transfer.
-
-        The message requests that the target start an election immediately. The target's log must
-        already be up to date.
-        """
+        """Send `TimeoutNow` to the target of a transfer, whose log must be up to date."""
         core = self._core
         core.send(TimeoutNow(transferee.id, core.id, core.term, transferee.match))
 
     def _leave_state(self, peer: Progress, index: int) -> None:
         """Move a follower from the PROBE or SNAPSHOT state to REPLICATE, if the follower is ready.
 
-        `index` is the index that the follower has just acknowledged. A follower in PROBE is ready
-        unless that acknowledgement is stale (`index` is below `peer.match`). A follower in SNAPSHOT
-        is ready if the leader's log contains the entries after `peer.match`, or if the follower has
-        installed the snapshot. The leader may meanwhile have compacted the entries that follow that
-        snapshot. The follower still moves to REPLICATE, and the leader then sends a newer snapshot.
+        `index` is the index that the follower has just acknowledged. The leader may meanwhile have
+        compacted the entries that follow an installed snapshot. The follower still moves to
+        REPLICATE, and the leader then sends a newer snapshot.
         """
         base = self._core.log.base_index
         if peer.state is PROBE:
@@ -572,9 +518,7 @@ class Replication:
     ) -> Progress | None:
         """Return the `Progress` of a response's sender, or None if the sender is not a member.
 
-        A response from a non-member normally produces a `MessageRejected` event. No event is
-        emitted if the sender was removed recently and the leader has yet to notify the sender of
-        the removal.
+        A response from a removed member may show that `_say_goodbye` can now notify it.
         """
         peer = self.peers.get(message.source)
         if peer is None:
@@ -589,9 +533,8 @@ class Replication:
     def _say_goodbye(self, peer: Progress, match: int) -> None:
         """Send a final heartbeat with the commit index to a member that was removed.
 
-        The heartbeat is sent only if the member's log is known to contain the configuration entry
-        that removes the member; `match` is the member's latest match index. The heartbeat lets the
-        member apply that entry, so that the member does not start elections.
+        The heartbeat lets the member apply the entry that removes it, so that it does not start
+        elections. It is sent only once `match` shows that the member has that entry.
         """
         peer.match = max(peer.match, match)
         if peer.match >= self._core.configuration_index:
@@ -599,10 +542,7 @@ class Replication:
             self._core.send(self.heartbeat(peer, 0))
 
     def _on_rejection(self, peer: Progress, message: AppendEntriesResponse) -> None:
-        """Retry a rejected `AppendEntries` at an earlier index, unless the rejection is stale.
-
-        If the follower reports that it has lost acknowledged entries, also lower its match index.
-        """
+        """Retry a rejected `AppendEntries` at an earlier index, unless the rejection is stale."""
         log = self._core.log
         if message.regressed:
             peer.regressed(message.index)
@@ -616,10 +556,7 @@ class Replication:
             self.nudge(peer)
 
     def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:
-        """Record whether a follower has lost log entries that it had acknowledged.
-
-        `FollowerRegressed` is emitted when `peer.is_regressed` changes from false to true.
-        """
+        """Record whether a follower has lost log entries that it had acknowledged."""
         if is_regressed and not peer.is_regressed:
             self._core.emit(FollowerRegressed(peer.id))
         peer.is_regressed = is_regressed
@@ -648,12 +585,7 @@ class Replication:
             peer.replicate()  # The follower responds again, and its log is known to match.
 
     def on_reload(self, before: Config) -> None:
-        """Apply the flow control limits of a reloaded `Config`; `before` is the old `Config`.
-
-        If the limits changed, the leader checks the unacknowledged messages to each follower. The
-        follower returns to the PROBE state if the number of those messages exceeds
-        `inflight_messages_max`, or if their size reaches `inflight_size_max`.
-        """
+        """Apply the flow control limits of a reloaded `Config`; `before` is the old `Config`."""
         config = self._core.config
         if _window(config) != _window(before):
             for peer in self.peers.values():
@@ -665,10 +597,7 @@ class Replication:
         self.nudge_all()
 
     def unreachable(self, follower: str) -> None:
-        """Stop pipelining to an unreachable follower, because messages may have been lost.
-
-        If the follower's progress is in the state `REPLICATE`, the state changes to `PROBE`.
-        """
+        """Stop pipelining to an unreachable follower, because messages may have been lost."""
         peer = self.peers.get(follower)
         if peer is not None and peer.state is REPLICATE:
             peer.window = Window()

@@ -1,8 +1,4 @@
-"""Restoring a server's state from disk.
-
-This module validates the state that was read from disk (a `Stored` object), and builds the server's
-in-memory state from that object.
-"""
+"""Validates the state that was read from disk, and builds a server's in-memory state from it."""
 
 from __future__ import annotations
 
@@ -17,13 +13,9 @@ from raft.stored import HardState, Snapshot, Stored
 
 
 def restore(core: Core, stored: Stored) -> LogRegression | None:
-    """Initialize a server from its durable state.
+    """Initialize a server from its durable state, or raise `StoredInvalid`.
 
-    Returns:
-        `LogRegression` if the log ends before the stored commit or applied index; otherwise None.
-
-    Raises:
-        StoredInvalid: `stored` is inconsistent.
+    Return `LogRegression` if the log ends before the stored commit or applied index.
     """
     state, snapshot = stored.hard_state, stored.snapshot
     _check_hard_state(state)

@@ -29,9 +29,6 @@ _ROUNDS_MAX = 256
 class Rounds:
     """The heartbeat rounds and the read lease of one leader in one term.
 
-    A round is one numbered heartbeat to every follower. When a quorum acknowledges a round, the
-    leader knows that it was still the leader when the round began.
-
     Attributes:
         latest: Number of the round that began last; the first is 1.
     """
@@ -74,11 +71,7 @@ class Rounds:
         return latest > 0 and bool(peers)
 
     def confirm(self) -> None:
-        """Confirm the latest heartbeat round that a quorum has acknowledged.
-
-        Call the callback `confirmed` with the number of that round. From now on, the leader's read
-        lease is measured from the start of that round.
-        """
+        """Confirm the latest round that a quorum has acknowledged, and renew the lease from it."""
         confirmed = min(self._replication.quorum_round(), self.latest)
         times = self._times
         while times and times[0][0] <= confirmed:

@@ -2,8 +2,7 @@
 
 This module compares the term of each message with the current term, and dispatches the message to
 its handler. The module also wakes a quiescent Raft group, which is an idle group that has stopped
-its heartbeats and timers. The other modules of `raft.server` implement elections, replication and
-reads; `raft.raft` has the public API.
+its heartbeats and timers.
 
 Source: Raft paper figure 2 ("rules for servers") and 5.1; etcd-io/raft raft.go Step.
 """
@@ -138,11 +137,7 @@ class Server:
             self.forwarding.handle_timeout()
 
     def persisted(self, seq: Any, now: Time) -> None:
-        """Record that all writes up to `seq` are durable, and resume the work that needed them.
-
-        Raises:
-            UnknownSequence: `poll` has never returned a `Persist` with the sequence number `seq`.
-        """
+        """Record that all writes up to `seq` are durable, and resume the work that needed them."""
         core, durability = self.core, self.durability
         snapshot = durability.confirm(seq, now)
         if snapshot is not None:
@@ -184,11 +179,7 @@ class Server:
     # --- messages ----------------------------------------------------------------------------
 
     def receive(self, received: Any, now: Time) -> None:
-        """Handle a message from a peer, or reject it.
-
-        Raises:
-            TypeError: `received` is not a Raft message (the object has no `term` attribute).
-        """
+        """Handle a message from a peer, or reject it."""
         core = self.core
         handler = HANDLERS.get(type(received))
         if handler is None:
@@ -218,12 +209,9 @@ class Server:
     def _is_foreign(self, message: Message) -> bool:
         """Return whether `message` is known to come from another cluster.
 
-        Call this method only if the message's cluster ID differs from this server's cluster ID.
-
-        The result is False if this server has no cluster ID. The result is also False for a message
-        without a cluster ID, because the sender may not know the cluster ID yet, or may not support
-        cluster IDs. As a side effect, if this server has an empty log and no cluster ID, it adopts
-        the cluster ID of a message from a leader.
+        Call this method only if the two cluster IDs differ. A message without a cluster ID is not
+        foreign, because the sender may not know the ID yet, or may not support cluster IDs. If this
+        server has an empty log and no cluster ID, it adopts the ID of a message from a leader.
         """
         core = self.core
         if core.cluster_id:
@@ -237,10 +225,7 @@ class Server:
         return server in self.core.configuration.removed and not self.core.config.reuse_ids
 
     def _turn_away(self, message: Message) -> None:
-        """Reject a message from a removed server, without adopting the message's term.
-
-        A vote or pre-vote request is denied with `Refusal.NOT_A_MEMBER`.
-        """
+        """Reject a message from a removed server, without adopting the message's term."""
         if isinstance(message, (RequestVote, RequestPreVote)):
             self.elections.answer(message, Refusal.NOT_A_MEMBER)
         else:
@@ -262,10 +247,7 @@ class Server:
     def admit(self, message: Message) -> bool:  # noqa: PLR0911  # a return for each rule
         """Compare the message's term with the current term; return whether to handle the message.
 
-        A message with an earlier term is not handled. A message with a later term normally makes
-        this server a follower (Raft paper 5.1). This rule does not apply to pre-vote requests,
-        granted pre-votes, or vote requests that `Elections.sticky_refusal` denies. Forwarded client
-        requests are handled regardless of their term.
+        A message with a later term normally makes this server a follower (Raft paper 5.1).
         """
         core, term, kind = self.core, message.term, type(message)
         if term == core.term > 0:
@@ -309,11 +291,7 @@ class Server:
     # --- current-term messages ---------------------------------------------------------------
 
     def _from_leader(self, message: Message) -> bool:
-        """Return whether to accept a message from a server that claims to be this term's leader.
-
-        The message is rejected if this server is itself the leader, because a term has only one
-        leader.
-        """
+        """Return whether to accept a message from a server that claims to be this term's leader."""
         if self.leader is not None:
             self.core.reject(message, "another leader in our term")
             return False
@@ -458,12 +436,7 @@ class Server:
             self._receiving.on_applied()
 
     def unreachable(self, peer: str) -> None:
-        """Record that `peer` is unreachable.
-
-        If `Raft.quiesce` has stopped this server's timers, the timers restart in two cases: this
-        server is a follower and `peer` is its leader, or this server is the leader and can no
-        longer reach a quorum.
-        """
+        """Record that `peer` is unreachable, and wake if the leader or the quorum is lost."""
         core, leader = self.core, self.leader
         if peer != core.id and peer in core.configuration.members:
             core.down.add(peer)
@@ -475,11 +448,7 @@ class Server:
             self.wake()
 
     def reachable(self, peer: str) -> None:
-        """Record that `peer` is reachable.
-
-        If this server is a quiescent leader and `peer` was recorded as unreachable, this server
-        wakes to replicate to `peer`.
-        """
+        """Record that `peer` is reachable. A quiescent leader wakes to replicate to it."""
         core = self.core
         if peer in core.down:
             core.down.remove(peer)
@@ -494,9 +463,8 @@ class Server:
     def is_reason_to_wake(self, message: Message) -> bool:
         """Return whether a message must wake a quiescent server.
 
-        A server is quiescent while the leader has stopped the heartbeats of an idle cluster. The
-        result is True for any message from a later term, because a new leader may have been
-        elected, or an election may be in progress.
+        Any message from a later term does, because a new leader may have been elected, or an
+        election may be in progress.
         """
         if message.term > self.core.term:
             return True

@@ -103,10 +103,7 @@ class SnapshotReceiving:
             self._answer(message, self.offset)
 
     def _append(self, chunk: bytes) -> None:
-        """Append the next chunk to the snapshot that is being received.
-
-        Chunks that arrived out of order are then also appended, as long as they leave no gap.
-        """
+        """Append the next chunk, and then the buffered chunks that follow it without a gap."""
         early = self._early
         while True:
             self._store(chunk)
@@ -121,11 +118,7 @@ class SnapshotReceiving:
             self._early = {at: later for at, later in early.items() if at > self.offset}
 
     def _store(self, chunk: bytes) -> None:
-        """Store the next chunk of the snapshot that is being received.
-
-        If this server keeps snapshots in files (streaming), queue a write to the file. Otherwise
-        keep the chunk in memory.
-        """
+        """Store the next chunk in memory or, when streaming, queue its write to a file."""
         core = self._core
         self._checksum = crc32(chunk, self._checksum)
         if not core.streaming:
@@ -183,10 +176,7 @@ class SnapshotReceiving:
         self._durability.acknowledge(message.source, message.index)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Replace the whole log with `snapshot`.
-
-        Use this method only if the log does not contain the snapshot's last included entry.
-        """
+        """Replace the whole log, which must lack the snapshot's last entry, with `snapshot`."""
         core = self._core
         self._applying.detach_batches()
         self._proposals.replaced(snapshot.index, snapshot.term)
@@ -196,10 +186,7 @@ class SnapshotReceiving:
         core.commit = snapshot.index
 
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:
-        """Send the leader a response that acknowledges `offset` bytes of the snapshot.
-
-        If `refused` is true, the response rejects the whole snapshot.
-        """
+        """Acknowledge `offset` bytes of the snapshot or, if `refused`, reject all of it."""
         core = self._core
         response = InstallSnapshotResponse(
             message.source, core.id, core.term, message.index, offset, refused

@@ -26,7 +26,6 @@ class SnapshotSending:
     """The transfer of one snapshot to one follower.
 
     Attributes:
-        snapshot: The snapshot that is being sent.
         file: The file with the snapshot's data; None if the data is in memory, or if the follower
             is a witness and so receives no data.
         index: Last index that the snapshot covers.

@@ -34,8 +34,7 @@ class SnapshotRetention:
     def track(self, *, is_restoring: bool) -> None:
         """Start tracking the current snapshot's file, so that the file can be deleted later.
 
-        Do nothing if the snapshot is not stored in a file. If `is_restoring` is true, the file is
-        kept until the application has restored the snapshot.
+        If `is_restoring` is true, the file is kept until the application has restored the snapshot.
         """
         snapshot = self._core.snapshot
         file = None if snapshot is None else snapshot.file
@@ -47,17 +46,11 @@ class SnapshotRetention:
             self._restoring[file.name] = snapshot.index
 
     def restored(self, index: int) -> None:
-        """Record that the application has restored its state from the snapshot at `index`.
-
-        The application no longer needs the file of that snapshot, or the files of older snapshots.
-        """
+        """Record that the application no longer needs the snapshot at `index`, or older ones."""
         self._restoring = {name: at for name, at in self._restoring.items() if at > index}
 
     def collect(self, sending: Collection[str]) -> None:
-        """Request the deletion of unneeded snapshot files.
-
-        The files named in `sending` are being sent to followers, and are kept.
-        """
+        """Request the deletion of unneeded snapshot files. Those in `sending` are still needed."""
         snapshot = self._core.snapshot
         current = None if snapshot is None else snapshot.file
         for name in list(self.files):

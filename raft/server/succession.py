@@ -43,9 +43,7 @@ class DiskWatch:
     def has_stalled(self) -> bool:
         """Return whether the leader's disk has stalled.
 
-        The disk has stalled if some committed entries are not yet durable and no write has finished
-        for `Config.disk_limit` seconds. While a snapshot from `Raft.compact` is being written, the
-        limit is one second longer for every `SNAPSHOT_RATE_MIN` bytes of the snapshot.
+        While a snapshot from `Raft.compact` is being written, the limit grows with its size.
         """
         core, durability = self._core, self._durability
         if durability.index >= core.commit:
@@ -70,10 +68,7 @@ class Preference:
         self._wait_timeouts = STABLE_TIMEOUTS
 
     def outranks(self, peer: Progress) -> bool:
-        """Return whether `peer` has a higher priority than this server and may become the leader.
-
-        The result is always False if `Config.priority_transfer` is disabled.
-        """
+        """Return whether `peer` has a higher priority than this server, and may take over."""
         core = self._core
         return (
             peer.priority > core.config.priority

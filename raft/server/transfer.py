@@ -37,11 +37,7 @@ class Transfer:
             self.to = None
 
     def leader_changed(self, leader: str | None) -> None:
-        """End the pending transfer if a new leader is known, that is, if `leader` is not None.
-
-        The outcome is `COMPLETED` if `leader` is the transfer's target, and `STEPPED_DOWN`
-        otherwise.
-        """
+        """End the pending transfer if a new leader is known."""
         if leader is not None and self.to is not None:
             completed = leader == self.to
             self.end(TransferOutcome.COMPLETED if completed else TransferOutcome.STEPPED_DOWN)
