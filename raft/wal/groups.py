@@ -68,9 +68,6 @@ def _is_reserved(name: str) -> bool:
 class _State:
     """The durable state of one of the Raft groups that share a log.
 
-    Some records in the shared log hold the group's whole state. The latest such record is called
-    the group's base record.
-
     Attributes:
         base_index: The index of the base record in the shared log.
         base_position: The byte offset of the base record, counted from the first record that the
@@ -406,11 +403,7 @@ class GroupStorage:
             self._live -= state.size
 
     def _count(self, kind: int, group: str, record: bytes, persist: Persist) -> bytes:
-        """Update the counters for a record appended to the shared log; return `record` unchanged.
-
-        This method advances the shared log's index and byte position, and updates the estimated
-        size in bytes of the state of the Raft group `group`.
-        """
+        """Count a record in the shared log's position and its group's size; return `record`."""
         self._index += 1
         state = self._states.get(group)
         if state is not None:
@@ -460,13 +453,7 @@ class GroupStorage:
     # --- reclaiming space
 
     def _rewrite(self, budget: int) -> list[bytes]:
-        """Return new base records for the Raft groups whose base records are the oldest.
-
-        A base record contains a group's whole state. A group gets a new base record only if the
-        shared log has grown by more than `2 * live + slack_bytes / 2` bytes since the group's
-        previous base record. `live` is the total size of all groups' current states. The method
-        stops once the new records total at least `budget` bytes.
-        """
+        """Return about `budget` bytes of new base records, to replace those that are too old."""
         records, end = [], self._position + budget
         while self._states and self._position < end:
             group, state = next(iter(self._states.items()))
@@ -476,15 +463,7 @@ class GroupStorage:
         return records
 
     def _release(self) -> list[Persist]:
-        """Return a `Persist` that lets the shared log delete the records that no group needs.
-
-        Each group's state is recovered from its latest base record, which contains the group's
-        whole state, and from later records. All records before the oldest of these base records are
-        therefore obsolete. The `Persist` holds an empty snapshot that covers the obsolete records.
-
-        The result is a list with that one `Persist`. The list is empty unless more than
-        `slack_bytes / 2` bytes have become obsolete since the previous such `Persist`.
-        """
+        """Return a `Persist` that releases the obsolete records, once there are enough."""
         index, position = self._index, self._position
         if self._states:
             oldest = next(iter(self._states.values()))

@@ -1,8 +1,5 @@
 """The byte format of the write-ahead log: segment preambles, records and record bodies.
 
-This module defines the format. `raft.wal.writer` manages segments, and `raft.wal.recovery` reads
-the segments.
-
 A segment is a file that contains a preamble and then a sequence of records. The first record
 repeats the current hard state and the snapshot marker (the snapshot's metadata). After that, each
 `Persist` is written as one record, or as several records if the `Persist` is large.
@@ -195,11 +192,7 @@ def encode_preamble(log_id: bytes, segment: int) -> bytes:
 
 
 def decode_preamble(data: bytes) -> tuple[int, bytes, int] | None:
-    """Decode the preamble (file header) of a segment.
-
-    Return the format version, the log ID and the segment number, or None if the preamble is
-    damaged.
-    """
+    """Return a preamble's format version, log ID and segment number; None if it is damaged."""
     magic, version, log_id, segment, checksum = _PREAMBLE.unpack(data)
     if magic != _MAGIC or checksum != crc32(data[: -_CHECKSUM.size]):
         return None
@@ -218,14 +211,10 @@ def segment_seed(log_id: bytes, segment: int) -> int:
 
 
 def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) -> bytes:
-    """Encode a record.
+    """Encode a record; see `Header` for the fields.
 
-    Args:
-        kind: The record's `RecordKind`.
-        body: The encoded body, of at most `BODY_BYTES_MAX` bytes; empty for `RecordKind.MARK`.
-        number: The record's number.
-        durable: The record number up to which all records are known to be durable.
-        seed: The checksum seed: `segment_seed()` plus the record's byte offset in the segment.
+    `body` has at most `BODY_BYTES_MAX` bytes, and is empty for `RecordKind.MARK`. `seed` is
+    `segment_seed()` plus the record's byte offset in the segment.
     """
     seed &= _U32
     head = _HEADER.pack(RECORD_MAGIC, kind, len(body), number, durable, crc32(body, seed))
@@ -235,9 +224,7 @@ def encode_record(kind: int, body: bytes, number: int, durable: int, seed: int) 
 def decode_header(data: bytes, seed: int) -> Header | None:
     """Return the header at the start of `data`, or None if the header is invalid.
 
-    Args:
-        data: At least `HEADER_BYTES` bytes.
-        seed: The checksum seed: `segment_seed()` plus the record's byte offset in the segment.
+    `data` has at least `HEADER_BYTES` bytes. `seed` is as in `encode_record`.
     """
     head = data[: _HEADER.size]
     (checksum,) = _CHECKSUM.unpack_from(data, _HEADER.size)
@@ -283,12 +270,7 @@ def encode_body(body: Body) -> bytes:
 
 
 def decode_body(data: bytes) -> Body:
-    """Decode the body of a record.
-
-    Raises:
-        ValueError: `data` is not a valid record body in the supported format version. This can
-            happen even if the record's checksums are valid.
-    """
+    """Decode the body of a record. Even one with valid checksums can raise `ValueError`."""
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=64, max_map_len=0)
         term, voted_for, commit, regressed, packed, truncate_from, *columns = elements

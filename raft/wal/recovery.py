@@ -200,37 +200,24 @@ class Recovery:
     def _is_in_order(self) -> bool:
         """Return whether the next record should be replayed.
 
-        Return True until recovery finds an unreadable record. After that, return True only for the
-        first record of a segment. A server that restarts after a torn write continues its log in a
-        new segment, so replay may resume there.
+        After an unreadable record, only the first record of a segment is. A server that restarts
+        after a torn write continues its log in a new segment, so replay may resume there.
         """
         return self._hole is None or self._wants_segment_record
 
     def _open_hole(self) -> None:
-        """Mark the record at the current position as unreadable.
-
-        The rest of the segment is not replayed. Recovery searches those bytes only for proof that
-        the unreadable record had been synced to disk. If the record had been synced, an interrupted
-        write cannot explain the damage, so the log is corrupted.
-        """
+        """Mark the record at the current position as unreadable."""
         self._wants_preamble = self._wants_segment_record = False
         if self._hole is None:
             self._hole = TornTail(self._segment, self._position)
 
     def _corrupted(self, reason: str) -> WalCorrupted:
-        """Return a `WalCorrupted` error with `reason` and the position of the damage.
-
-        The position is the start of the first unreadable record, if one was found, and otherwise
-        the parser's current position.
-        """
+        """Return a `WalCorrupted` error for the first unreadable record, or else this position."""
         at = self._hole or TornTail(self._segment, self._position)
         return WalCorrupted(at.segment, at.position, reason)
 
     def _end_segment(self) -> None:
-        """Finish reading a segment, and update the size of the largest segment seen.
-
-        If the segment ends with an incomplete record, mark that record as unreadable.
-        """
+        """Finish reading a segment, and mark an incomplete last record as unreadable."""
         if self._buffer and self._hole is None:
             self._open_hole()
         self._longest = max(self._longest, self._position + len(self._buffer))
@@ -299,10 +286,7 @@ class Recovery:
         return True
 
     def _continues(self, header: Header) -> bool:
-        """Return whether a segment continues the log without a gap in the record numbers.
-
-        `header` is the header of the segment's first record.
-        """
+        """Return whether the segment that begins with `header` continues the record numbers."""
         if self._is_first:
             self._number = header.number - 1  # The earlier segments were deleted.
         if header.number > self._number + 1:
@@ -337,14 +321,9 @@ class Recovery:
             self._segments[self._segment] = largest
 
     def _search_proof(self) -> None:
-        """Search the buffer for proof that the first unreadable record had been synced to disk.
+        """Raise `WalCorrupted` if a later header shows that the unreadable record was durable.
 
-        Each record's header contains the number of the last record that was durable when the header
-        was written. A later header can therefore prove that the unreadable record was durable. In
-        that case, the damage is corruption, not a torn write.
-
-        Raises:
-            WalCorrupted: A later record's header shows that the unreadable record was durable.
+        Each header contains the number of the last record that was durable when it was written.
         """
         at = 0
         buffer = self._buffer

@@ -22,12 +22,7 @@ class Replay:
         self._log = Log()
 
     def apply(self, body: Body) -> None:
-        """Apply the body of a record.
-
-        Raises:
-            ValueError: The record's entries would leave a gap in the log, or have a lower term than
-                the preceding entries.
-        """
+        """Apply the body of a record; raise `ValueError` if its entries cannot follow the log."""
         self.hard_state = body.hard_state
         if body.truncate_from:
             self._truncate(body.truncate_from)
@@ -37,11 +32,7 @@ class Replay:
             self._append(body.entries)
 
     def entries(self) -> Entries:
-        """Return the log entries that result from the records applied so far.
-
-        Raises:
-            ValueError: There is a gap between the snapshot and the first entry.
-        """
+        """Return the replayed entries; raise `ValueError` if a gap follows the snapshot."""
         log = self._log
         if log.base_index > self._covered:
             raise ValueError(f"the entries before index {log.first_index} are missing")
@@ -62,11 +53,7 @@ class Replay:
         return 0 if self.snapshot is None else self.snapshot.index
 
     def _install(self, snapshot: SnapshotMarker) -> None:
-        """Record `snapshot` as the latest snapshot.
-
-        The log that has been recovered so far is discarded if it ends before the snapshot's index,
-        or if its entry at that index has a different term than the snapshot.
-        """
+        """Record the latest snapshot, and discard a log that lacks the snapshot's last entry."""
         self.snapshot = snapshot
         log = self._log
         if snapshot.index > log.base_index and log.term_at(snapshot.index) != snapshot.term:

@@ -206,10 +206,7 @@ class WalStorage:
     # --- opening
 
     def _sync_recovered(self) -> None:
-        """Sync the segments and the snapshot.
-
-        `Raft` treats all recovered data as durable (rule 6 of `raft.wal`).
-        """
+        """Sync the recovered files, which `Raft` treats as durable (rule 6 of `raft.wal`)."""
         disk = self._disk
         for name in filter(None, (*map(segment_name, self.recovered.segments), self._snapshot)):
             disk.sync(name)
@@ -218,10 +215,7 @@ class WalStorage:
     # --- writing
 
     def _begin_segment(self) -> None:
-        """Create a new segment file, and sync the file and its directory.
-
-        This method implements rule 1 in the docstring of the `raft.wal` package.
-        """
+        """Create a segment file, and sync the file and its directory (rule 1 of `raft.wal`)."""
         disk, writer = self._disk, self._writer
         data = writer.begin_segment()
         name = self._segment_name = segment_name(writer.segment)
@@ -231,11 +225,7 @@ class WalStorage:
         self._replace_watermarks()
 
     def _replace_watermarks(self) -> None:
-        """Recreate the watermark file with only the current watermark, and sync the file.
-
-        A watermark records how much of the log is durable; see rule 5 in the docstring of
-        `raft.wal`.
-        """
+        """Recreate the watermark file with only the current watermark (rule 5 of `raft.wal`)."""
         disk = self._disk
         if WATERMARK in disk.names():
             disk.delete(WATERMARK)

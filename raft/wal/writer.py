@@ -212,11 +212,7 @@ class WalWriter:
         return tuple(covered)
 
     def _record_voters(self, snapshot: SnapshotMarker | None, entries: Entries) -> None:
-        """Update the voter count, which is saved in the watermark file (see `watermark`).
-
-        The number comes from the latest Raft configuration in `snapshot` or `entries`, if there is
-        one.
-        """
+        """Update the watermark's voter count from the latest configuration, if there is one."""
         if snapshot is not None and snapshot.configuration_index >= self._configuration_index:
             self._configuration_index = snapshot.configuration_index
             self._voters = len(snapshot.configuration.voters)
