@@ -198,10 +198,7 @@ class Chaos:
     # --- steps
 
     def _do(self, verb: str) -> None:
-        """Perform one step by calling the method `_<verb>`, and log the result or the `RaftError`.
-
-        Nothing is logged if the method returns None, which means that the step was skipped.
-        """
+        """Call `_<verb>`, and log its result or `RaftError`. None means a skipped step."""
         try:
             done = getattr(self, f"_{verb}")()
         except RaftError as refusal:
@@ -363,10 +360,7 @@ class Chaos:
         return self._order(self._awake_leader(), "quiesce")
 
     def _reload(self) -> str | None:
-        """Set the `Config` fields listed in `RELOADED` to random values on a random server.
-
-        When the server restarts, those fields return to their original values.
-        """
+        """Give a random server random values for the `RELOADED` settings, until it restarts."""
         name = self._any()
         if name is not None and self.cluster.has_input(name, "reload"):
             self._load(name, draw_config(self._rng, tiny=False, leases=False))
@@ -374,11 +368,7 @@ class Chaos:
         return name
 
     def _load(self, name: str, config: Config) -> None:
-        """Change the `Config` of the running server `name`.
-
-        The fields that are listed in `RELOADED` are copied from `config`. Other fields keep their
-        values.
-        """
+        """Copy the `RELOADED` settings from `config` to the running server `name`."""
         limits = {field: getattr(config, field) for field in RELOADED}
         self.cluster.call(name, "reload", evolve(self.cluster.machine(name).config, **limits))
 
@@ -474,12 +464,7 @@ class Chaos:
     # --- recovery
 
     def _heal_all(self) -> None:
-        """Remove all faults but the slow links, and restart the crashed servers.
-
-        Two groups of servers do not run afterwards. If check-quorum is disabled, servers that are
-        not cluster members are shut down (see `_removed`). A random subset of the crashed servers
-        is not restarted (see `_dead`).
-        """
+        """Remove all faults but the slow links, and run all servers but `_removed` and `_dead`."""
         cluster = self.cluster
         self._tell("heal everything")
         cluster.heal()
@@ -520,10 +505,7 @@ class Chaos:
         return [name for name in self.cluster.names if name not in members]
 
     def _dead(self) -> set[str]:
-        """Choose crashed servers that will not be restarted.
-
-        The servers that are not chosen form a quorum; see `_can_spare`.
-        """
+        """Choose crashed servers that will not be restarted, and that the quorum can spare."""
         dead: set[str] = set()
         if self._rng.random() < 0.5:
             for name in self.cluster.names:
@@ -532,11 +514,7 @@ class Chaos:
         return dead
 
     def _can_spare(self, names: set[str]) -> bool:
-        """Return whether the cluster keeps a quorum if the servers in `names` fail.
-
-        Every configuration that may be in effect is checked. The result is always False if one of
-        those configurations has a witness.
-        """
+        """Return whether every configuration that may be in effect can do without `names`."""
         invariants = self.cluster.invariants
         assert invariants is not None
         for configuration in invariants.configurations() + invariants.in_force():
@@ -578,11 +556,7 @@ class Chaos:
             )
 
     def _use_once_more(self) -> LogId | None:
-        """Propose a final command on the leader, and return the command's `LogId`.
-
-        If the constructor was given a custom client operation (the argument `use`), run that
-        operation instead, and return None.
-        """
+        """Propose a final command and return its `LogId`, or run `use` and return None."""
         cluster = self.cluster
         if self._use is None:
             return cluster.propose(b"last")[0]

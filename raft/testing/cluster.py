@@ -753,12 +753,7 @@ class Cluster(Network):
         return result
 
     def _give_read(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        """Start a linearizable read on server `name`, and notify the invariant checker.
-
-        The checker records the lowest read index that is valid for this read.
-
-        If the server is paused or is not running, do nothing and return None.
-        """
+        """Start a linearizable read, and tell the checker its lowest valid read index."""
         host = self.machines.get(name)
         if host is None or name in self._held:
             return None
@@ -886,10 +881,7 @@ class Cluster(Network):
         self.at(self.now + seconds, self._synced, host.name, host, count)
 
     def _synced(self, name: str, host: Host, count: int) -> None:
-        """Finish a simulated disk sync, and tell the server which `Persist` writes are durable.
-
-        If more writes are pending, start another sync.
-        """
+        """Finish a simulated disk sync, and tell the server which `Persist` writes are durable."""
         if host.is_over:
             return
         disk = self.disks[name]
@@ -920,10 +912,7 @@ class Cluster(Network):
     # --- events
 
     def _event(self, host: Host, event: Any) -> None:
-        """Handle a Raft event that `host` emitted, and add the event to the trace if tracing is on.
-
-        Depending on the event's type, update the host's application or check invariants.
-        """
+        """Handle and trace a Raft event that `host` emitted."""
         kind, checks = type(event), self.invariants
         if self._traced:
             self.trace.append((self.now, host.name, event))

@@ -172,10 +172,7 @@ class Disk:
         self._payloads += entries.payloads
 
     def _keep_snapshot(self, snapshot: Snapshot, truncate_from: int) -> None:
-        """Store a new snapshot, and compact the log.
-
-        Of the log entries that the snapshot covers, at most the last `trailing` entries are kept.
-        """
+        """Store a new snapshot, and keep at most `trailing` of the entries that it covers."""
         foreign = truncate_from and self.term_at(snapshot.index) != snapshot.term
         self.snapshot = snapshot
         if truncate_from:
@@ -194,11 +191,7 @@ class Disk:
         self._trim_runs_and_marks()
 
     def _trim_runs_and_marks(self) -> None:
-        """Discard the metadata of entries that are no longer in the log.
-
-        The metadata is in two attributes. `_runs` holds the entries' terms, and `_marks` holds the
-        no-op and configuration entries.
-        """
+        """Discard the terms and the marks of entries that are no longer in the log."""
         first, last = self.first_index, self.last_index
         self._runs = slice_runs(self._runs, first, last)
         self._marks = slice_marks(self._marks, first, last)

@@ -249,11 +249,7 @@ class Invariants:
             self._largest = max(self._largest, CONFIGURATION_SIZE + size)
 
     def _watch(self, message: Message) -> None:
-        """Remember a sent message, to detect later whether the message object was modified.
-
-        Once more than `WATCHED_MAX` messages are remembered, the oldest message is checked and
-        forgotten.
-        """
+        """Remember a sent message, to detect later whether the message object was modified."""
         self._watched.append((message, describe(message)))
         if len(self._watched) > WATCHED_MAX:
             watched, before = self._watched.popleft()
@@ -331,11 +327,7 @@ class Invariants:
     def _cut(self, life: _Life, name: str, index: int, entries: Entries = NO_ENTRIES) -> None:
         """Remove the entries at or after `index` from the checker's copy of a server's log.
 
-        `entries` are the new entries that replace the removed ones.
-
-        Raises:
-            InvariantBroken: A leader removes an entry from its own log. Also raised if a server
-                removes a committed entry, unless `entries` restores that same entry.
+        `entries` replace them. A committed entry may be removed only if `entries` restores it.
         """
         log = life.log
         if index not in log:
@@ -354,10 +346,7 @@ class Invariants:
             index += 1
 
     def _grow(self, life: _Life, name: str, entries: Entries) -> None:
-        """Add `entries` to the checker's copy of a server's log, and check Log Matching.
-
-        Each entry must equal the entry that any server wrote earlier with the same index and term.
-        """
+        """Add `entries` to the checker's copy of a server's log, and check Log Matching."""
         log, table = life.log, self._entries
         before = log.get(entries.first_index - 1, 0)
         is_witness = name in self._witnesses
@@ -384,11 +373,7 @@ class Invariants:
             before = entry.term
 
     def _check_snapshot(self, name: str, snapshot: Snapshot) -> None:
-        """Check that a snapshot has the term of the committed entry at the snapshot's index.
-
-        Unless the server is a witness, also check that the snapshot has the same data as the first
-        snapshot that was seen at that index.
-        """
+        """Check a snapshot against the committed term, and against other snapshots of its index."""
         term = self.committed.get(snapshot.index)
         if term != snapshot.term:
             raise InvariantBroken(
@@ -589,15 +574,8 @@ class Invariants:
     def stepped(self, name: str, life_number: int, machine: Any, *, is_late: bool) -> None:
         """Check one server after one of its inputs.
 
-        Args:
-            name: The server's name.
-            life_number: The sequence number of the server's current process.
-            machine: The server's `Raft`.
-            is_late: Whether `handle_timeout` left the server with a next deadline that is not in
-                the future. If so, the invariant named `busy` is violated.
-
-        Raises:
-            InvariantBroken: The server breaks a rule.
+        `life_number` identifies the server's process. `is_late` means that `handle_timeout` left a
+        deadline that is not in the future.
         """
         life = self._lives[name]
         if is_late:
@@ -632,12 +610,9 @@ class Invariants:
     def _check_leader(
         self, name: str, life_number: int, life: _Life, machine: Any, *, led: bool
     ) -> None:
-        """Check a leader's invariants.
+        """Check Election Safety and Leader Completeness, or that a leader's log has not shrunk.
 
         `led` is true if the server was already the leader in this term at the previous check.
-
-        A new leader must satisfy Election Safety and Leader Completeness. The log of an existing
-        leader must not shrink.
         """
         term, last = machine.term, machine.last_index
         if led:
@@ -738,9 +713,7 @@ class Invariants:
 def _same(known: _Known, entry: Entry, *, hidden: bool) -> bool:
     """Return whether `entry` matches `known`, the entry that the checker recorded earlier.
 
-    A witness does not store the payloads of commands, so an entry's payload may be unknown. Pass
-    `hidden=True` if the payload of `entry` is unknown. If either payload is unknown, only the
-    entries' `configuration` fields are compared.
+    `hidden` means that the payload of `entry` is unknown, as on a witness.
     """
     if known[3] != entry.configuration:
         return False

@@ -62,13 +62,8 @@ class Traffic:
 def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = None) -> None:
     """Run a cluster without faults until all running members have caught up with one leader.
 
-    Args:
-        cluster: A cluster whose links, disks and clocks work.
-        is_settled: The condition to wait for; if None, `Cluster.agreed`, or that all members
-            follow a log that keeps growing.
-
-    Raises:
-        InvariantBroken: The wait timed out: no leader is elected, or a server never catches up.
+    `is_settled` replaces the default condition: `Cluster.agreed`, or that all members follow a log
+    that keeps growing. A timeout raises `InvariantBroken`.
     """
     timeout = max(cluster.config_of(name).election_timeout_limit for name in cluster.names)
     limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster) + _copy_time(cluster)
@@ -99,11 +94,7 @@ def check_serving(cluster: Cluster) -> None:
 def check_rest(cluster: Cluster, seconds: float) -> None:
     """Run a converged cluster without load for `seconds`, and check that it sends few messages.
 
-    Raises:
-        InvariantBroken: The cluster sends many more messages than its heartbeats require. The error
-            is also raised if the cluster fails to quiesce, or sends messages while quiescent.
-            Quiescence is checked only under certain conditions: for example, every member must be
-            running and must have `Config.quiescence` enabled.
+    A cluster that should quiesce (see `_may_sleep`) must do so, and then send nothing.
     """
     before, deadlines = cluster.messages, _deadlines(cluster)
     cluster.run(seconds)
@@ -154,11 +145,7 @@ def standing(cluster: Cluster) -> str:
 
 
 def _may_sleep(cluster: Cluster, leader: str) -> bool:
-    """Return whether the idle cluster should become quiescent, that is, stop its heartbeats.
-
-    Among other conditions, all members must be running, must have caught up with the leader, and
-    must have `Config.quiescence` enabled. No server may have a pending request.
-    """
+    """Return whether the idle cluster should become quiescent, that is, stop its heartbeats."""
     configuration = cluster.machine(leader).configuration
     members, config = configuration.members, cluster.config_of(leader)
     servers = (
@@ -184,10 +171,7 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
 
 
 def _missing(cluster: Cluster) -> int:
-    """Estimate how many messages the slowest server needs to catch up.
-
-    The estimate assumes one message for each log entry and for each snapshot chunk.
-    """
+    """Estimate how many messages the slowest server needs, at one per entry or snapshot chunk."""
     indexes = [cluster.machine(name).last_index for name in cluster.machines]
     chunk = min(cluster.config_of(name).snapshot_chunk_size for name in cluster.names)
     return int(max(indexes) - min(indexes) + _largest_snapshot(cluster) // chunk)

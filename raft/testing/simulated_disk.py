@@ -120,10 +120,7 @@ class SimulatedDisk(Files):
         self._files[name].content[position] ^= mask
 
     def _left_of(self, data: bytes) -> bytes:
-        """Return the unsynced bytes `data` as they appear on the disk after a crash.
-
-        The data may be truncated, and random sectors may be zeroed fully or in part.
-        """
+        """Return the unsynced bytes `data` as they appear on the disk after a crash."""
         rng = self._rng
         kept = data[: rng.randint(0, len(data))] if rng.random() < 0.7 else data
         left = bytearray()

@@ -106,10 +106,7 @@ class PersistModel:
         snapshot: Snapshot | None = None,
         truncate_from: int = 0,
     ) -> Persist:
-        """Return a `Persist` with the given fields, and apply it to this model.
-
-        This method also appends the storage's expected state after the write to `states`.
-        """
+        """Return a `Persist` with the given fields, and append the expected state to `states`."""
         old = self.states[-1]
         log = {entry.index: entry for entry in old.entries}
         if truncate_from:
@@ -132,11 +129,7 @@ class PersistModel:
         return Persist(len(self.states) - 1, hard_state, entries, snapshot, truncate_from)
 
     def prefix(self, stored: Stored) -> int:
-        """Return how many of the generated `Persist`s are reflected in the state `stored`.
-
-        The result is the largest `n` such that applying the first `n` `Persist`s produces `stored`,
-        or -1 if there is no such `n`.
-        """
+        """Return the largest `n` such that the first `n` `Persist`s produce `stored`, or -1."""
         found = essence(stored)
         for number in range(len(self.states) - 1, -1, -1):
             if essence(self.states[number]) == found:
@@ -146,11 +139,7 @@ class PersistModel:
     # --- internals
 
     def _bounds(self) -> tuple[int, int, int]:
-        """Return `(term, commit index, last log index)` for generating the next `Persist`.
-
-        The last log index comes from the model's latest state. The term and the commit index are
-        random values that are valid after that state.
-        """
+        """Return a random valid term and commit index, and the last log index."""
         old = self.states[-1]
         behind = old.snapshot.index if old.snapshot else 0
         last = max(old.entries.last_index if old.entries else 0, behind)
@@ -188,11 +177,7 @@ class PersistModel:
         return self.put(self._hard_state(term, index), NO_ENTRIES, snapshot, index + 1)
 
     def _snapshot_of_own(self) -> Persist:
-        """Return a `Persist` with a snapshot at a random committed entry in the log.
-
-        If the log has no committed entry after the current snapshot, the `Persist` contains only a
-        `HardState` (term, vote and commit index).
-        """
+        """Return a `Persist` with a snapshot at a random committed entry, if the log has one."""
         term, commit, _ = self._bounds()
         old = self.states[-1]
         log = old.entries
@@ -262,10 +247,7 @@ def _check_place(open_storage: Open, expected: Stored) -> None:
 
 
 def _writes(open_storage: Open, *written: tuple[HardState, Entries, Snapshot | None, int]) -> None:
-    """Write each tuple of `written` as one `Persist`.
-
-    After each write, reopen the storage and check its contents.
-    """
+    """Write each tuple of `written` as one `Persist`, and then reopen and check the storage."""
     model = PersistModel(Random(0), Stored())
     for values in written:
         with _opened(open_storage) as storage:
@@ -493,11 +475,7 @@ def _live(
     model: PersistModel,
     rng: Random,
 ) -> int:
-    """Open the storage under test, and write 60 random batches of `Persist` objects to it.
-
-    Stop early if the disk raises `DiskStopped`. Return the number of `Persist` objects that were
-    written completely.
-    """
+    """Write random batches until the disk stops; return the number of complete `Persist`s."""
     written = 0
     with suppress(DiskStopped), _process(open_on, disk, written) as storage:
         _same(storage.load(), model.states[0])
@@ -515,9 +493,6 @@ def _process(
 
     The exit simulates a crash: the disk stops accepting writes, and only then is the storage
     closed.
-
-    Raises:
-        AssertionError: The storage can't be opened after the last crash.
     """
     try:
         storage = open_on(disk)

@@ -61,10 +61,7 @@ def state(machine: Raft) -> Record:
 
 
 def message(sent: Message) -> Record:
-    """Return a Raft message's type and fields for a trace.
-
-    The fields `to`, `source` and `chunk` are omitted, and log entries are replaced by their count.
-    """
+    """Return a Raft message's type and fields for a trace."""
     record = {"type": type(sent).__name__, **plain(sent)}
     for common in ("to", "source", "chunk"):
         record.pop(common, None)
