@@ -1,7 +1,4 @@
-"""Calls the user's application to apply commands, run queries, and take or restore snapshots.
-
-Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Restore` object.
-"""
+"""Calls the user's application to apply commands, run queries, and take or restore snapshots."""
 
 from __future__ import annotations
 

@@ -92,15 +92,11 @@ REJECTIONS: dict[int, str] = {
 
 @frozen
 class Goal:
-    """The outcome that a membership request asks for.
-
-    If `is_member` is true, `server` is to become a voter. Otherwise, `server` is to be removed from
-    the cluster.
+    """The outcome that a membership request asks for: that `server` is a voter, or is removed.
 
     An `address` or `metadata` of None leaves the current value unchanged.
 
-    Raises:
-        ValueError, TypeError: `server`, `address` or `metadata` is invalid.
+    The constructor raises `ValueError` or `TypeError` for an invalid field.
     """
 
     server: str
@@ -127,11 +123,7 @@ class Goal:
             return None
 
     def next_step(self, configuration: Configuration) -> SingleChange | None:
-        """Return the next configuration change that this goal requires for its server.
-
-        The change adds, updates, promotes or removes the server. The result is None if
-        `configuration` already meets the goal.
-        """
+        """Return the next change that this goal requires, or None if `configuration` meets it."""
         server = self.server
         if self.mode is Mode.UNDO:
             return RemoveMember(server, keep_id=True) if server in configuration.learners else None
@@ -226,14 +218,9 @@ class _Assignment:
 class Membership:
     """Tracks one server's membership requests. On the leader, also executes all servers' requests.
 
-    Args:
-        raft: The server's `Raft` instance.
-        outbox: Sends each request to the leader as a proposed log entry.
-        rng: Generates the nonce that makes each request's log entry unique.
-        emit: Called with each `RequestCompleted` or `RequestFailed`, to queue it for the driver.
-        timeout: The timeout of each request, in seconds.
-        unsupported: Returns why a server cannot apply the log, "" if it can, or None if the
-            server has not published its versions yet.
+    `rng` generates the nonce that makes each request's log entry unique. `unsupported` returns why
+    a server cannot apply the log, "" if it can, or None if the server has not published its
+    versions yet.
 
     Attributes:
         pending: The requests submitted at this server, keyed by the payloads of their log entries.
@@ -290,11 +277,7 @@ class Membership:
                 assignment.is_rejected = self._report(assignment.goal, mode, now)
 
     def _on_entry(self, entry: bytes, term: int, now: float) -> None:
-        """Handle an applied log entry that requests the addition or removal of a server.
-
-        If this server submitted the request, mark the request as committed. If this server is
-        currently the leader and its term is `term`, schedule the requested configuration change.
-        """
+        """Handle an applied log entry that requests the addition or removal of a server."""
         raft, goal = self._raft, self._recent.get(entry, Goal.decode(entry))
         if goal is None:
             return
@@ -345,12 +328,7 @@ class Membership:
                 task.deadline = now + STALL_TIMEOUT
 
     def handle_timeout(self, now: float) -> None:
-        """Process the pending membership requests; do nothing if `now` is before `self.due`.
-
-        A leader proposes the next configuration change for each request, if possible. When a
-        request has succeeded, failed or timed out, the server to which the request was submitted
-        emits the outcome.
-        """
+        """Propose the next changes if this server leads, and emit its requests' outcomes."""
         if now < self.due:
             return
         for server, assignment in list(self._assignments.items()):
@@ -414,12 +392,7 @@ class Membership:
         return (self._raft.leader, self._raft.term) == (self._raft.id, term)
 
     def _pursue(self, assignment: _Assignment, now: float) -> bool:
-        """If possible, propose the next configuration change for a membership change request.
-
-        Return True if the request is still pending. Return False if the request is fulfilled, the
-        current cluster configuration forbids the change, the deadline has passed, or this server is
-        not the leader in the Raft term `assignment.term`.
-        """
+        """Propose a request's next change, if possible; return whether it is still pending."""
         raft = self._raft
         if assignment.is_new and now >= assignment.deadline:
             assignment.goal, assignment.is_new = assignment.goal.undone(), False

@@ -80,18 +80,12 @@ def milliseconds(now: float) -> int:
 
 
 def request_entry(request: bytes, milliseconds: int) -> bytes:
-    """Build a log entry from a timestamp and an encoded `raft.sessions` request.
-
-    `milliseconds` is normally the current time of the server that proposes the entry.
-    """
+    """Build a log entry from the proposer's time and an encoded `raft.sessions` request."""
     return REQUEST + milliseconds.to_bytes(_WORD, "big") + request
 
 
 def entry_time(entry: bytes) -> int:
-    """Return the time field of a `REQUEST` log entry: the proposer's time in milliseconds.
-
-    In a `Register` or a forwarded request, the field may contain a random nonce instead.
-    """
+    """Return the time field of a `REQUEST` entry: the proposer's milliseconds, or a nonce."""
     return int.from_bytes(entry[1:REQUEST_OFFSET], "big")
 
 

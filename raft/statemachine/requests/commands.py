@@ -191,11 +191,7 @@ class Commands:
         self._end_registration()
 
     def _on_session_expired(self, command: Request) -> None:
-        """Handle a command whose Raft client session has expired.
-
-        If the command may already have been executed, fail the command. Otherwise, queue the
-        command for a retry in a new session.
-        """
+        """Retry a command in a new session, or fail it if it may already have been executed."""
         if command.session is self._session:
             self._session = None
         if command.maybe_skipped:
@@ -215,10 +211,7 @@ class Commands:
         self._emit(failure.of(command.number, command.context, indeterminate=was_sent))
 
     def _withdraw(self, command: Request) -> None:
-        """Stop resending a command, and detach the command from its Raft client session.
-
-        The session marks the command as finished, as if a response to the command had arrived.
-        """
+        """Stop resending a command, and mark it as answered in its client session."""
         assert command.session is not None
         command.session.answered(command.serial)
         command.session = None

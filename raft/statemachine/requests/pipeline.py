@@ -33,13 +33,8 @@ class _Message:
 class Pipeline:
     """Delivers entries to one leader, until it has accepted or rejected each.
 
-    Args:
-        core: The follower's state.
-        forwarding: Sends the messages.
-        leader: The leader's ID.
-        wanted: The entries that are still worth sending again.
-        on_rejected: Called with the entries of a message that the leader rejected.
-        now: The current time.
+    `wanted` holds the entries that are still worth sending again. `on_rejected` is called with the
+    entries of a message that the leader rejected.
 
     Attributes:
         queued: The entries that wait for room in the window.
