@@ -90,12 +90,7 @@ def check_stored(stored: Stored) -> Stored:
 
 
 def check_payload(payload: bytes, size_max: int) -> int:
-    """Validate a proposal's payload, and return the payload's size in bytes.
-
-    Raises:
-        TypeError: `payload` is not `bytes`.
-        ProposalDropped: `payload` is larger than `size_max` bytes.
-    """
+    """Validate a proposal's payload, and return its size in bytes."""
     if type(payload) is not bytes:
         raise not_bytes(payload, "payload", ": encode the command")
     if len(payload) > size_max:
@@ -104,11 +99,7 @@ def check_payload(payload: bytes, size_max: int) -> int:
 
 
 def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[bytes, ...], int]:
-    """Validate a non-empty sequence of payloads, and return the payloads and their total size.
-
-    Raises:
-        ProposalDropped: One of `payloads` is too large.
-    """
+    """Validate a non-empty sequence of payloads, and return the payloads and their total size."""
     if isinstance(payloads, (bytes, str)) or not isinstance(payloads, Iterable):
         raise TypeError(f"payloads must be a list of bytes, not {type(payloads).__name__}")
     checked = tuple(payloads)

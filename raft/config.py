@@ -1,7 +1,5 @@
 """The settings of a server, with their units, defaults and valid combinations.
 
-The constructor validates all settings, so every `Config` instance is usable.
-
 Source: Raft dissertation chapters 3, 4, 6 and 9; etcd-io/raft Config. Names in parentheses, such as
 MaxSizePerMsg, are the corresponding fields of etcd's Config. Like etcd, this module rejects lease
 reads without check-quorum. Unlike etcd, this module also rejects a message size limit of zero.

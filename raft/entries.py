@@ -275,19 +275,13 @@ class Entries(Sequence[Entry]):
 
 
 def _size_of(payloads: tuple[bytes, ...], marks: tuple[Mark, ...]) -> int:
-    """Return the number of bytes that the entries count towards size limits.
-
-    Each configuration entry counts as `CONFIGURATION_SIZE` bytes, in addition to the payloads.
-    """
+    """Return the number of bytes that the entries count towards size limits."""
     configurations = sum(configuration is not None for _, configuration in marks) if marks else 0
     return sum(map(len, payloads)) + CONFIGURATION_SIZE * configurations
 
 
 def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun, ...]:
-    """Return the part of `runs` that covers the log indexes `first` to `last` inclusive.
-
-    A run is a pair (first index, term) that describes consecutive entries of the same term.
-    """
+    """Return the part of `runs` that covers the log indexes `first` to `last` inclusive."""
     if first > last:
         return ()
     begin = bisect_right(runs, first, key=index_of) - 1
@@ -296,10 +290,7 @@ def slice_runs(runs: Sequence[TermRun], first: int, last: int) -> tuple[TermRun,
 
 
 def slice_marks(marks: Sequence[Mark], first: int, last: int) -> tuple[Mark, ...]:
-    """Return the items of `marks` whose log index is from `first` to `last` inclusive.
-
-    A mark represents a log entry that is not a command.
-    """
+    """Return the items of `marks` whose log index is from `first` to `last` inclusive."""
     if not marks or marks[-1][0] < first:
         return ()
     begin = bisect_left(marks, first, key=index_of)

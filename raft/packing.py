@@ -62,11 +62,7 @@ def pack_numbers(numbers: Sequence[int]) -> bytes:
 
 
 def unpack_numbers(column: bytes) -> tuple[int, ...]:
-    """Decode `column`, the result of `pack_numbers`, into its integers.
-
-    Raises:
-        ValueError: `column` is not `bytes`, or its length is not a multiple of 8.
-    """
+    """Decode the result of `pack_numbers`."""
     if type(column) is not bytes or len(column) % 8:
         raise ValueError("a packed list of integers must be bytes whose length is a multiple of 8")
     return struct.unpack(f"<{len(column) // 8}Q", column)
@@ -82,12 +78,7 @@ def pack_strings(strings: Sequence[bytes]) -> tuple[bytes, bytes]:
 
 
 def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
-    """Split `blob` into byte strings with the packed `lengths`; the inverse of `pack_strings`.
-
-    Raises:
-        ValueError: An argument is not `bytes`, `lengths` is not a sequence of 4-byte integers, or
-            the lengths do not add up to the size of `blob`.
-    """
+    """Decode the result of `pack_strings`."""
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
         raise ValueError("a packed list of byte strings has a wrong type or invalid lengths")
     count = len(lengths) // 4
@@ -103,8 +94,7 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
 def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
     """Encode entries in the layout that `Columns` describes.
 
-    If `portable` is true, each configuration entry is encoded without the cluster ID and without
-    the list of removed servers.
+    `portable` is passed to `Configuration.encode`.
     """
     packed_runs = b"".join(starmap(_RUN.pack, entries.runs))
     marks = _pack_marks(entries.marks, portable=portable) if entries.marks else _NO_MARKS
@@ -113,12 +103,7 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
 
 
 def _pack_marks(marks: Sequence[Mark], *, portable: bool) -> tuple[bytes, bytes, bytes, bytes]:
-    """Encode `marks`, the list of no-op entries and configuration entries, as four byte strings.
-
-    The first byte string holds the indexes of the no-op entries. The other three hold the indexes
-    of the configuration entries, the lengths of the encoded configurations, and the concatenated
-    configurations.
-    """
+    """Return the no-op entries' indexes, and the configurations' indexes, lengths and bytes."""
     empty = [index for index, configuration in marks if configuration is None]
     others = [
         (index, value.encode(portable=portable)) for index, value in marks if value is not None
@@ -134,10 +119,8 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
     """Return the supplement: extra msgpack array elements that hold complete configurations.
 
     The portable encoding, `Configuration.encode(portable=True)`, omits the cluster ID and the IDs
-    of removed servers. The supplement repeats each configuration with those IDs included. The
-    result is empty if no configuration has a cluster ID or removed server IDs. Otherwise the
-    supplement contains each configuration in `entries`, followed by the snapshot's configuration
-    (`snapshot`) if that argument is not None.
+    of removed servers. If any configuration has those IDs, the supplement repeats each
+    configuration in full: first those in `entries`, and then the snapshot's.
 
     The supplement comes last in a message or a write-ahead log record, so a reader that does not
     support the supplement ignores it.
@@ -153,15 +136,9 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
 def apply_supplement(
     elements: Sequence[Any], entries: Entries, snapshot: Configuration | None
 ) -> tuple[Entries, Configuration | None]:
-    """Restore the cluster ID and the removed server IDs in decoded configurations.
+    """Return `entries` and `snapshot` with the complete configurations from `pack_supplement`.
 
-    `Configuration.encode(portable=True)` omits these IDs for compatibility with older servers, so a
-    separate supplement carries them. `elements` is the result of `pack_supplement`. `snapshot` is a
-    snapshot's configuration, or None. Return `entries` and `snapshot` with complete configurations.
-    If `elements` contains no supplement, `entries` and `snapshot` are returned unchanged.
-
-    Raises:
-        ValueError: The supplement is malformed, or belongs to different configurations.
+    If `elements` contains no supplement, both are returned unchanged.
     """
     if len(elements) < 3 or elements[0] != _SUPPLEMENT:
         return entries, snapshot
@@ -184,15 +161,7 @@ def _configurations(entries: Entries, snapshot: Configuration | None) -> list[Co
 
 
 def unpack_entries(columns: Sequence[Any]) -> Entries:
-    """Decode log entries from the column-oriented format that `pack_entries` produces.
-
-    Args:
-        columns: The untrusted array elements, which should be the result of `pack_entries`.
-
-    Raises:
-        ValueError: `columns` is malformed. For example, a column has a wrong type, an index or term
-            is out of range, or the terms decrease.
-    """
+    """Decode the result of `pack_entries`. The `columns` are untrusted."""
     if len(columns) != ENTRIES_COLUMNS:
         raise ValueError(
             f"the packed entries have {len(columns)} fields, expected {ENTRIES_COLUMNS}"
@@ -218,11 +187,7 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
 
 
 def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
-    """Raise `ValueError` unless `runs` are valid for `count` entries that begin at `first`.
-
-    Each run is a pair (first index, term). The first run must begin at `first`, the last run must
-    begin within the entries, and both indexes and terms must increase.
-    """
+    """Raise `ValueError` unless `runs` are valid for `count` entries that begin at `first`."""
     if not runs or runs[0][0] != first or runs[-1][0] >= first + count:
         raise ValueError("the terms of the packed entries do not match their index range")
     if not 0 < runs[0][1] <= runs[-1][1] <= TERM_MAX:
@@ -235,11 +200,7 @@ def _check_runs(runs: Sequence[TermRun], first: int, count: int) -> None:
 
 
 def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) -> tuple[Mark, ...]:
-    """Return (index, configuration) pairs for the no-op and configuration entries, in log order.
-
-    The arguments are the four byte strings that `_pack_marks` returned. The configuration is None
-    for a no-op entry.
-    """
+    """Decode the result of `_pack_marks`, and return the marks in log order."""
     indexes = unpack_numbers(configured)
     encoded = unpack_strings(lengths, blob)
     if len(indexes) != len(encoded):
@@ -252,12 +213,7 @@ def _unpack_marks(empty: bytes, configured: bytes, lengths: bytes, blob: bytes) 
 
 
 def _check_marks(marks: Sequence[Mark], first: int, payloads: Sequence[bytes]) -> None:
-    """Raise `ValueError` if `marks` is invalid.
-
-    `marks` lists the indexes of the no-op entries and configuration entries. The list must not be
-    empty. Each index must be unique, and must be in `range(first, first + len(payloads))`. A no-op
-    entry must have an empty payload.
-    """
+    """Raise `ValueError` unless `marks` are valid for the entries that begin at `first`."""
     if not marks or marks[0][0] < first or marks[-1][0] >= first + len(payloads):
         raise ValueError(
             "the index of an empty entry or a configuration entry is outside the range of the "

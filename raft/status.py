@@ -1,7 +1,5 @@
 """An immutable view of a server's state, for monitoring.
 
-The view includes the reason why replication to a follower is paused.
-
 Source: etcd-io/raft status.go.
 """
 

@@ -153,13 +153,7 @@ class Snapshot:
 
 
 def for_application(snapshot: Snapshot) -> Snapshot:
-    """Return `snapshot` in the form that is delivered to the application.
-
-    If the application's state is in a separate file (a streamed snapshot), `data` is only a
-    reference to that file. The result is then a copy in which `bytes(data)` raises an exception, so
-    that the application cannot mistake the reference for its state. Any other snapshot is returned
-    unchanged.
-    """
+    """Return `snapshot` as the application receives it; see `_NotTheState`."""
     return (
         snapshot if snapshot.file is None else evolve(snapshot, data=_NotTheState(snapshot.data[:]))
     )

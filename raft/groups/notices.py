@@ -185,11 +185,7 @@ def _flat(value: Any) -> Any:
 
 
 def decode_notices(data: bytes) -> list[Notice]:
-    """Decode a frame that `raft.codec.decode_batch` has found to be an empty batch.
-
-    Raises:
-        DecodeError: A notice is malformed.
-    """
+    """Decode a frame that `raft.codec.decode_batch` found empty, or raise `DecodeError`."""
     try:
         columns = msgpack.unpackb(data)[len(_EMPTY_BATCH) :]
         decoded = map(_decode, unpack_strings(*columns[:2])) if len(columns) > 1 else ()

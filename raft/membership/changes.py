@@ -30,12 +30,7 @@ CONTEXT_BYTES_MAX = 65536
 
 
 def check_id(server: str) -> str:
-    """Return `server` if it is a valid server ID.
-
-    Raises:
-        TypeError: `server` is not a str.
-        ValueError: `server` is empty, longer than `ID_BYTES_MAX` as UTF-8, or not valid Unicode.
-    """
+    """Return `server` if it is a valid server ID; otherwise raise `TypeError` or `ValueError`."""
     if not isinstance(server, str):
         raise TypeError(f"a server ID must be a string, such as 'n1', not {type(server).__name__}")
     size = len(server.encode())  # A lone surrogate raises a `ValueError` too.

@@ -460,11 +460,7 @@ NO_MEMBERS = Configuration()
 
 
 def _unpack_elements(data: bytes) -> Sequence[Any]:
-    """Decode a configuration's msgpack array, and return the elements after the version number.
-
-    Raises:
-        ValueError: `data` is too large, malformed, or of an unsupported version.
-    """
+    """Decode a configuration's msgpack array, and return the elements after the version number."""
     if len(data) > _ENCODED_BYTES_MAX:
         raise ValueError(f"the encoded configuration has more than {_ENCODED_BYTES_MAX} bytes")
     try:
@@ -513,11 +509,7 @@ class _Draft:
         self.cluster_id = configuration.cluster_id
 
     def make(self, changes: Iterable[SingleChange]) -> None:
-        """Apply changes in order.
-
-        Raises:
-            ChangeRefused: A change is not allowed, or the changes leave no voter.
-        """
+        """Apply changes in order, or raise `ChangeRefused`."""
         for change in changes:
             self._make_one(change)
             if isinstance(change, (AddVoter, AddLearner, AddWitness, UpdateMember)):
@@ -547,14 +539,7 @@ class _Draft:
                 assert_never(change)
 
     def finish(self, before: Configuration, *, auto_leave: bool = False) -> Configuration:
-        """Return the `Configuration` that results from the changes made to this draft.
-
-        `before` is the configuration before those changes.
-
-        Raises:
-            ChangeRefused: A member would become or cease to be a witness, the witnesses alone would
-                be a quorum, or a member has the ID of a removed server.
-        """
+        """Return the result of the changes to `before`, or raise `ChangeRefused`."""
         voters = self.voters | self.voters_outgoing
         self.witnesses &= voters
         stayed = (voters | self.learners).intersection(before.members)
@@ -628,10 +613,7 @@ class _Draft:
         self._add_learner(server)
 
     def _remove(self, server: str) -> None:
-        """Remove a server.
-
-        A server in `voters_outgoing` remains a voter until the joint configuration ends.
-        """
+        """Remove a server. An outgoing voter remains one until the joint configuration ends."""
         self.voters.discard(server)
         self.learners.discard(server)
         self.learners_next.discard(server)

@@ -1,8 +1,4 @@
-"""The extra fields of a cluster configuration: the cluster ID, addresses and metadata.
-
-This module defines the limits for these fields, and the immutable mapping type that holds the
-addresses and the metadata.
-"""
+"""The extra fields of a cluster configuration: the cluster ID, addresses and metadata."""
 
 from __future__ import annotations
 

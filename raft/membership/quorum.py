@@ -1,7 +1,5 @@
 """Quorum arithmetic for simple majorities and for joint configurations.
 
-This module computes whether an election is decided, and which index a quorum has reached.
-
 An empty voter set never blocks a decision: the set is treated as granting every vote and as having
 reached every index. A non-joint configuration is therefore treated as a joint one without outgoing
 voters.
@@ -48,17 +46,9 @@ def majority(size: int) -> int:
 def quorum_reached(values: Sequence[Value], outgoing: Sequence[Value] = ()) -> Value:
     """Return the largest value that a quorum of the voters has reached or exceeded.
 
-    For example, if `values` holds the last durable index of each voter, the result is the highest
-    index that is durable on a quorum.
-
-    Args:
-        values: The value that each voter has reached, such as an index, a heartbeat round or a
-            time. In a joint configuration, pass the values of the new voters.
-        outgoing: The values of the voters of the old configuration; empty unless joint.
-
-    Returns:
-        The largest value that a majority of `values` and a majority of `outgoing` have both
-        reached. An empty set imposes no limit, so the result is `INFINITY` if both are empty.
+    Each voter has a value, such as an index, a heartbeat round or a time. In a joint configuration,
+    `values` belongs to the new voters and `outgoing` to the old ones. The result is `INFINITY` if
+    both are empty.
 
     >>> quorum_reached([9, 5, 7])
     7
@@ -75,15 +65,8 @@ def vote_result(
 ) -> VoteResult:
     """Return whether an election is won, lost or undecided.
 
-    Args:
-        votes: Whether each server that has responded granted its vote, by server ID. Responses from
-            non-voters are ignored.
-        voters: The voters; in a joint configuration, the voters of the new configuration.
-        outgoing: Voters of the old configuration; empty unless joint.
-
-    Returns:
-        `WON` if a majority of each voter set granted its vote, `LOST` if either majority is no
-        longer possible, and `PENDING` otherwise.
+    In a joint configuration, `voters` are the new voters and `outgoing` the old ones. The `votes`
+    of other servers are ignored.
 
     >>> vote_result({"n1": True, "n2": False}, ("n1", "n2", "n3")).name
     'PENDING'
