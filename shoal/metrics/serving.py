@@ -73,11 +73,7 @@ def metrics_at(
 
 
 async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyncio.Server:
-    """Serve `GET` requests with `page(path)` until the returned server is closed.
-
-    Raises:
-        OSError: The address cannot be bound, for example because the port is in use.
-    """
+    """Serve `GET` requests with `page(path)` until the returned server is closed."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # `OSError` includes timeouts. The other errors mean a truncated or oversized request.

@@ -13,9 +13,7 @@ from vivaldi import Client, Config, Coordinate, VivaldiError
 class Coordinates:
     """Stores the local coordinate, and the last coordinate accepted from each member.
 
-    Args:
-        config: The `vivaldi` configuration; None disables network coordinates.
-        rng: The source of randomness.
+    A `config` of None disables network coordinates.
     """
 
     def __init__(self, config: Config | None, rng: Random) -> None:
@@ -44,10 +42,7 @@ class Coordinates:
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:
         """Update the local coordinate from a ping ack; return whether the payload was accepted.
 
-        Args:
-            name: The member that responded.
-            rtt: Seconds from the ping to the ack.
-            payload: The ack's payload; ignored if it is not a valid coordinate.
+        `rtt` is the seconds from the ping to the ack of the member `name`.
         """
         if self._client is None or not payload:
             return False

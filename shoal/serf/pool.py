@@ -20,13 +20,7 @@ from serfevents import decode_tags
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     """Return why the local member may not join a Consul gossip pool, or None if it may join.
 
-    A Consul gossip pool rejects a Consul client if any Consul server in the pool belongs to another
-    datacenter. Consul's other acceptance rules are not checked.
-
-    Args:
-        tags: The local member's tags. The check applies only if the tags identify a Consul client,
-            with `role=node` and a `dc` tag.
-        others: The members of the pool.
+    `tags` are the local member's, and `others` are the members of the pool.
     """
     if tags.get("role") != "node" or "dc" not in tags:
         return None

@@ -180,11 +180,7 @@ class Routing:
         self._rejoins: dict[int, tuple[tuple[Address, ...], tuple[str, ...]]] = {}
 
     def _advance(self, now: float) -> bool:
-        """Advance the current time to `now`; return whether the agent is still running.
-
-        Raises:
-            ValueError: `now` is not finite.
-        """
+        """Advance the current time to `now`; return whether the agent is still running."""
         if not isfinite(now):
             raise ValueError(f"now must be finite, not {now}")
         if now > self._now:  # noqa: PLR1730 - `max` would double the time of this method
@@ -211,21 +207,12 @@ class Routing:
         self._deadline = None
 
     def _earliest_deadline(self) -> float | None:
-        """Return the next deadline of the Serf and memberlist state machines.
-
-        Return None if neither state machine has a timer set.
-        """
+        """Return the next deadline of the Serf and memberlist state machines, or None."""
         due, own = self.membership.next_timeout(), self.events.next_timeout()
         return due if own is None else own if due is None or own < due else due
 
     def _from_membership(self, output: memberlist.Output) -> None:
-        """Pass one `memberlist` event to the components that need the event.
-
-        `MessageReceived`, `UserStateReceived` and `BroadcastFinished` go only to `serfevents`.
-        Every other event is queued for the caller of `poll`. Membership changes, and the results of
-        the application's joins and leaves, also go to `serfevents`. A completed ping also updates
-        the Vivaldi coordinates.
-        """
+        """Pass one `memberlist` event to `serfevents`, the coordinates or the caller of `poll`."""
         events, now = self.events, self._now
         match output:
             case MessageReceived(source, payload):
@@ -251,10 +238,7 @@ class Routing:
         self._outputs.append(output)
 
     def _report_member(self, output: memberlist.Output) -> None:
-        """Report a member's join, update, failure or leave, or a name conflict, to `SerfEvents`.
-
-        All other outputs of memberlist are ignored.
-        """
+        """Report a member's join, update, failure or leave, or a name conflict, to `SerfEvents`."""
         events, now = self.events, self._now
         match output:
             case MemberJoined(node):
@@ -269,11 +253,7 @@ class Routing:
                 events.name_conflict(existing.name, other.address, now)
 
     def _from_events(self, output: serfevents.Output) -> None:  # noqa: C901, PLR0912 - a table
-        """Route one `serfevents` output.
-
-        This method executes the outputs that request an action from memberlist, such as a broadcast
-        or a keyring change. Every other output is queued for the caller of `poll`.
-        """
+        """Execute a `serfevents` output that is meant for memberlist, or queue it for `poll`."""
         membership, now = self.membership, self._now
         match output:
             case Broadcast():
@@ -325,11 +305,7 @@ class Routing:
             self._numbers[number] = theirs
 
     def _fits(self, others: list[Node]) -> bool:
-        """Return whether this member may join the gossip pool whose members are `others`.
-
-        A Consul client may not join a pool that has a Consul server from another datacenter; see
-        `shoal.serf.pool.refusal`. In that case, also emit `WrongPool`.
-        """
+        """Return whether this member may join the pool of `others`; if not, emit `WrongPool`."""
         reason = refusal(self.events.own.tags, others)
         if reason is not None:
             self._outputs.append(WrongPool(reason))
@@ -360,9 +336,8 @@ class Routing:
     def _change_keyring(self, wanted: ChangeKeyring) -> None:
         """Apply a keyring change, and report the result to `serfevents`.
 
-        If `stores_keys` is true, a successful change is not reported immediately. This method emits
-        `StoreKeys`, so that the application can persist the keys. The success is reported when the
-        application calls `keys_stored`.
+        If `stores_keys` is true, a success is reported only once the application has handled
+        `StoreKeys` and called `keys_stored`.
         """
         keyring, error = self._keyring, ""
         assert keyring is not None

@@ -84,11 +84,7 @@ def recover(path: Path, *, rejoin_after_leave: bool) -> Restored:
 
 
 def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
-    """Parse a snapshot file and return the saved state, or None if the file doesn't exist.
-
-    Raises:
-        OSError: The file exists but can't be read.
-    """
+    """Parse a snapshot file and return the saved state, or None if the file doesn't exist."""
     reader = SnapshotReader(rejoin_after_leave=rejoin_after_leave)
     try:
         with path.open("rb") as file:
@@ -100,11 +96,7 @@ def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
 
 
 def carry_out(step: Step) -> None:
-    """Execute one file operation.
-
-    Raises:
-        OSError: The file operation failed.
-    """
+    """Execute one file operation."""
     match step:
         case WriteFile(path, content):
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
