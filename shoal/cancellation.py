@@ -4,73 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 from collections.abc import Iterator
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-#: Turns of the loop in which a task receives an earlier cancellation, also through `gather`.
-_DELIVERY_TURNS: Final = 2
 
-#: For each task, the cancellations that an `Interruption` has yet to withdraw.
-_OUTSTANDING: Final[WeakKeyDictionary[asyncio.Task[Any], int]] = WeakKeyDictionary()
-
-
-class _Reason(str):
-    """The message of an `Interruption`'s cancellation."""
-
-    __slots__ = ()
-
-
-class Interruption:
+class _CountingInterruption:
     """Cancels a task's block at most once. Create it when the block begins.
 
-    `asyncio.timeout` compares `Task.cancelling()` with its value at the block's entry. But before
-    Python 3.13, a failed `TaskGroup` can leave that count too high. If the count rose before this
-    object cancelled, the `CancelledError` is therefore still its own if all of these are true:
-
-    - The exception has the message of an `Interruption`.
-    - No other cancellation was being handled, which this one would have replaced.
-    - The count has not risen since.
+    Like `asyncio.timeout`, it compares `Task.cancelling()` with its value at the block's entry.
     """
 
-    __slots__ = ("_at_entry", "_at_request", "_has_cancelled", "_is_active", "task")
+    __slots__ = ("_at_entry", "_has_cancelled", "_is_active", "task")
 
     def __init__(self, task: asyncio.Task[Any]) -> None:
         self.task = task
         self._has_cancelled = False
         self._is_active = True
-        # Counts of cancellations. With at most `_at_request`, the message decides.
-        self._at_entry = self._at_request = task.cancelling()
+        self._at_entry = task.cancelling()
 
     def request(self, reason: str) -> None:
         """Cancel the task unless the block has ended. Call it on the task's loop."""
-        if not self._is_active:
-            return
-        others = self.task.cancelling() - _OUTSTANDING.get(self.task, 0)
-        if others > self._at_entry:
-            self._at_request = others
-            self._cancel_later(reason, _DELIVERY_TURNS)
-        else:
-            self._cancel(reason)
-
-    def _cancel_later(self, reason: str, turns: int) -> None:
-        """Wait, because `Task.cancel` overwrites the message of a cancellation that is pending."""
-        if not self._is_active:
-            return
-        loop = self.task.get_loop()
-        if turns:
-            loop.call_soon(self._cancel_later, reason, turns - 1)
-            return
-        counts = {task: task.cancelling() for task in asyncio.all_tasks(loop) if task.cancelling()}
-        self._cancel(reason)
-        # The cancellation has also reached the tasks that the block awaits.
-        reached = (task for task, count in counts.items() if task.cancelling() > count)
-        if any(_is_from_outside(each) for task in reached for each in handled_exceptions(task)):
-            self._at_request = self._at_entry
-
-    def _cancel(self, reason: str) -> None:
-        self._is_active, self._has_cancelled = False, self.task.cancel(_Reason(reason))
-        _OUTSTANDING[self.task] = _OUTSTANDING.get(self.task, 0) + self._has_cancelled
+        if self._is_active:
+            self._is_active, self._has_cancelled = False, self.task.cancel(reason)
 
     def disarm(self) -> bool:
         """Do not cancel the task from now on. Return whether that has already happened."""
@@ -81,16 +38,75 @@ class Interruption:
         """Withdraw the cancellation. Return whether `error`, which ends the block, is only that."""
         if not self.disarm():
             return False
-        _OUTSTANDING[self.task] -= 1
         count = self.task.uncancel()
-        if not isinstance(error, asyncio.CancelledError):
+        return isinstance(error, asyncio.CancelledError) and count <= self._at_entry
+
+
+if sys.version_info >= (3, 13):
+    Interruption = _CountingInterruption
+else:  # pragma: no cover - delete this branch with Python 3.12
+    #: For each task, the cancellations that an `Interruption` has yet to withdraw.
+    _OUTSTANDING: Final[WeakKeyDictionary[asyncio.Task[Any], int]] = WeakKeyDictionary()
+    #: For each task, the cancellations that were suppressed, but never withdrawn.
+    _STALE: Final[WeakKeyDictionary[asyncio.Task[Any], int]] = WeakKeyDictionary()
+
+    class Interruption(_CountingInterruption):
+        """Allows for a failed `TaskGroup`, which can leave `Task.cancelling()` too high.
+
+        The count is taken again just before the cancellation, unless the task is already being
+        cancelled.
+        """
+
+        __slots__ = ()
+
+        def __init__(self, task: asyncio.Task[Any]) -> None:
+            super().__init__(task)
+            if self._at_entry < _STALE.get(task, 0):  # A suppressed cancellation was withdrawn.
+                del _STALE[task]
+
+        def request(self, reason: str) -> None:
+            task = self.task
+            if not self._is_active:
+                return
+            if _others(task) and task is asyncio.current_task():
+                task.get_loop().call_soon(self.request, reason)  # Examine it once it is suspended.
+                return
+            if not _is_being_cancelled(task):
+                _STALE[task] = _others(task)
+            super().request(reason)
+            _OUTSTANDING[task] = _OUTSTANDING.get(task, 0) + self._has_cancelled
+
+        def end(self, error: BaseException | None) -> bool:
+            if not self.disarm():
+                return False
+            _OUTSTANDING[self.task] -= 1
+            if super().end(error):
+                return True
+            # Without a message, it was raised anew, as by `Condition.wait`, and may be another's.
+            has_message = isinstance(error, asyncio.CancelledError) and bool(error.args)
+            return has_message and self.task.cancelling() <= _STALE.get(self.task, 0)
+
+    def _others(task: asyncio.Task[Any]) -> int:
+        return task.cancelling() - _OUTSTANDING.get(task, 0)
+
+    def _is_being_cancelled(task: asyncio.Task[Any]) -> bool:
+        """Return whether another's cancellation may be reaching or unwinding a suspended task.
+
+        No public function tells, but the private fields of these versions no longer change.
+        """
+        if not _others(task):
             return False
-        return count <= (self._at_entry if _is_from_outside(error) else self._at_request)
+        if getattr(task, "_must_cancel", True) or is_unwinding(task):
+            return True
+        awaited = getattr(task, "_fut_waiter", None)
+        if isinstance(awaited, asyncio.Task) and not awaited.done():
+            return _is_being_cancelled(awaited)
+        is_gathering = getattr(awaited, "_cancel_requested", False)  # `gather` waits for its tasks.
+        return is_gathering or (awaited is not None and awaited.cancelled())
 
 
-def _is_from_outside(error: BaseException) -> bool:
-    is_cancellation = isinstance(error, asyncio.CancelledError)
-    return is_cancellation and not any(isinstance(each, _Reason) for each in error.args)
+def is_unwinding(task: asyncio.Task[Any]) -> bool:
+    return any(isinstance(each, asyncio.CancelledError) for each in handled_exceptions(task))
 
 
 def handled_exceptions(task: asyncio.Task[Any]) -> Iterator[BaseException]:

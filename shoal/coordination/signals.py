@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any
 
-from shoal.cancellation import handled_exceptions
+from shoal.cancellation import handled_exceptions, is_unwinding
 
 
 def find_exit(error: BaseException | None) -> BaseException | None:
@@ -53,14 +53,10 @@ class MainTasks:
         Before Python 3.13, each `TaskGroup` whose task has failed can leave one behind.
         """
         cancelled = [task for task in self.tasks if task.cancelling()]
-        return sum(task.cancelling() - _is_unwinding(task) for task in cancelled)
+        return sum(task.cancelling() - is_unwinding(task) for task in cancelled)
 
 
 def _is_main(task: asyncio.Task[Any]) -> bool:
     """Look for the callback that stops asyncio's or uvloop's loop; no public function tells."""
     callbacks = getattr(task, "_callbacks", None) or ()
     return any("run_until_complete" in getattr(it, "__qualname__", "") for it, _ in callbacks)
-
-
-def _is_unwinding(task: asyncio.Task[Any]) -> bool:
-    return any(isinstance(each, asyncio.CancelledError) for each in handled_exceptions(task))

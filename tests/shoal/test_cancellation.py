@@ -186,11 +186,12 @@ def test_a_block_that_has_ended_is_not_cancelled():
         task = asyncio.current_task()
         interruption = Interruption(task)
         await handle_a_failed_group()
+        before = task.cancelling()
         interruption.request("lost")
 
         assert not interruption.end(None)
         await turns(5)
-        assert task.cancelling() == 1
+        assert task.cancelling() == before
 
     asyncio.run(main())
 
@@ -205,6 +206,26 @@ def test_a_block_that_replaces_the_cancellation_withdraws_it():
 
         assert not interruption.end(ConnectionError())
         assert task.cancelling() == 0
+
+    asyncio.run(main())
+
+
+def test_a_stale_count_that_was_withdrawn_hides_no_later_cancellation():
+    async def is_own(*, also_from_outside):
+        interruption = Interruption(task := asyncio.current_task())
+        if also_from_outside:
+            task.get_loop().call_soon(task.cancel, "stop")
+        else:
+            await handle_a_failed_group()
+        task.get_loop().call_soon(interruption.request, "lost")
+        with pytest.raises(asyncio.CancelledError) as caught:
+            await sleeping()
+        return interruption.end(caught.value)
+
+    async def main():
+        assert await is_own(also_from_outside=False)
+        asyncio.current_task().uncancel()
+        assert not await is_own(also_from_outside=True)
 
     asyncio.run(main())
 

@@ -7,6 +7,7 @@ newest dependencies. `drivers/test_refusals.py` does the same for httpx and aioh
 
 import asyncio
 import gc
+import sys
 import threading
 from concurrent.futures import Future
 from contextlib import suppress
@@ -71,6 +72,28 @@ def test_the_collector_shows_the_exception_that_a_suspended_coroutine_handles():
         return before, during
 
     assert asyncio.run(main()) == ([], {asyncio.CancelledError})
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="later versions need no private field")
+@on_both_loops
+def test_three_private_fields_show_a_cancellation_that_has_not_arrived(run):
+    async def wait_for_all():
+        await asyncio.gather(forever())
+
+    async def main():
+        new = asyncio.create_task(asyncio.sleep(0))
+        assert new._must_cancel is False
+        new.cancel()
+        assert new._must_cancel is True
+
+        waiting = asyncio.create_task(wait_for_all())
+        await asyncio.sleep(0)
+        assert waiting._fut_waiter._cancel_requested is False
+        waiting.cancel()
+        assert waiting._fut_waiter._cancel_requested is True
+        await asyncio.wait([new, waiting])
+
+    run(main())
 
 
 def test_the_collector_lists_a_future_by_its_class_unless_it_is_frozen():

@@ -1,4 +1,4 @@
-"""Leaves a task's count of cancellations too high, as a failed `TaskGroup` can."""
+"""Leaves `Task.cancelling()` too high, as a failed `TaskGroup` does before Python 3.13."""
 
 import asyncio
 from contextlib import suppress
@@ -9,12 +9,6 @@ async def fail():
 
 
 async def handle_a_failed_group():
-    task = asyncio.current_task()
-    before = task.cancelling()
     with suppress(ExceptionGroup):
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(fail())
-    if task.cancelling() == before:  # From Python 3.13, only a suppressed cancellation does that.
-        task.cancel()
-        with suppress(asyncio.CancelledError):
-            await asyncio.sleep(0)

@@ -37,6 +37,27 @@ async def test_nested_holds_raise_lock_lost_after_a_failed_task_group(rig, one):
 
 
 @on_followers()
+async def test_one_outage_ends_a_leaders_block_and_cancels_its_worker_once(rig, one):
+    async def work():
+        while True:
+            with suppress(shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown):
+                async with one.lock("item"):
+                    try:
+                        rig.cut(one.name)
+                        await asyncio.sleep(60)
+                    finally:
+                        await asyncio.sleep(0.01)
+                        rollbacks.append("completed")
+
+    rollbacks = []
+    with pytest.raises(shoal.LockLost, match="scheduler"):
+        async with asyncio.timeout(120), one.lock("scheduler"):
+            await asyncio.gather(work())
+
+    assert rollbacks == ["completed"]
+
+
+@on_followers()
 async def test_a_loss_during_the_cleanup_of_a_cancellation_does_not_swallow_it(rig, one):
     async def work():
         async with one.lock("job"):
