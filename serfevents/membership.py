@@ -63,7 +63,7 @@ class _EarlyIntent:
         ltime: The intent's Lamport time.
         evidence: The kinds of intent that were seen with this Lamport time, as a bit mask of `JOIN`
             and `LEAVE`.
-        at: The arrival time, in seconds on the caller's clock.
+        at: When the intent last arrived, in seconds on the caller's clock.
     """
 
     ltime: int
@@ -121,9 +121,12 @@ class Membership:
         """The number of stored join and leave intents for members that are not known yet."""
         return len(self._early)
 
-    def unknown_leavers(self) -> list[str]:
-        """Return the members that peers report as left, and that this member has never known."""
-        return [name for name, intent in self._early.items() if intent.evidence == LEAVE]
+    def unknown(self, *, leavers: bool) -> list[str]:
+        """Return the members that have an intent but no entry, with or without the leavers.
+
+        A state exchange lists a failed member like a live one, and memberlist never reports it.
+        """
+        return [name for name, intent in self._early.items() if leavers or intent.evidence != LEAVE]
 
     # --- memberlist's reports ----------------------------------------------------------------
 
@@ -307,22 +310,22 @@ class Membership:
         return True
 
     def _store_early(self, name: str, ltime: int, evidence: int) -> bool:
-        """Buffer a join or leave intent for a member that is not known yet.
+        """Buffer an intent for a member that is not known yet; return whether it is new.
 
-        Return False if an equal or newer intent for that member is already buffered; otherwise
-        True.
+        Deviation: a repeated intent restarts the timeout. `unknown` thus names a member for as long
+        as state exchanges list it.
         """
         known = self._early.get(name)
         if known is not None:
+            if ltime < known.ltime:
+                return False
             if ltime == known.ltime:
                 evidence |= known.evidence
-            if (ltime, evidence) <= (known.ltime, known.evidence):
-                return False
             self._early.move_to_end(name)
         self._early[name] = _EarlyIntent(ltime, evidence, self._core.now)
         if len(self._early) > self._core.config.recent_intents_max:
             self._early.popitem(last=False)
-        return True
+        return known is None or (ltime, evidence) != (known.ltime, known.evidence)
 
     def _prune(self, entry: Entry) -> None:
         """Remove a member from the member list, because a leave intent has the `prune` flag.

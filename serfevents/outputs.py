@@ -417,8 +417,9 @@ class RotationAdvanced:
     Attributes:
         rotation: The new key, and the next stage.
         departed: At `Stage.DONE`, the sorted names of the members that this member saw leave in the
-            last hour. In its first hour, it adds those that its peers list as left. They may have
-            missed the rotation, and can return only with the new key as their primary key.
+            last hour. It adds those that it knows only from its peers: the ones that failed before
+            it joined and, in its first hour, the ones that had left. They may have missed the
+            rotation, and can return only with the new key as their primary key.
     """
 
     rotation: Rotation

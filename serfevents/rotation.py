@@ -4,7 +4,7 @@ A rotation installs the new key, makes it the primary key, and removes the old k
 stages is followed by a verification stage, which lists all members' keys to check the result. The
 new key is not used until every member has it, and an old key is not removed while any member
 encrypts with it. A failed member that recovers later would lack the new key. The first two
-verification stages therefore stop the rotation if any member is listed as failed. A stopped
+verification stages therefore stop the rotation if this member lists another as failed. A stopped
 rotation reports its progress, and any member can run the rotation again.
 
 A member that has not reached its cluster would complete every stage alone. A rotation therefore
@@ -150,12 +150,12 @@ class KeyRotation:
         self._manager.ask_all(name, key, self._answered)
 
     def _departed(self) -> tuple[str, ...]:
-        """Return the recent leavers. To wait for them would block a cluster with constant churn."""
+        """Return the absent members. To wait for them would block a cluster with constant churn."""
         since = self._core.now - RECENTLY
         entries = filter(None, map(self._table.get, self._table.left))
         names = [entry.member.name for entry in entries if entry.gone_at >= since]
-        if self._started_at > since:  # A state exchange does not say when a member left.
-            names += self._membership.unknown_leavers()
+        # A state exchange does not say when a member left.
+        names += self._membership.unknown(leavers=self._started_at > since)
         return tuple(sorted(names))
 
     def _answered(self, result: KeysAnswered, responders: Container[str]) -> None:

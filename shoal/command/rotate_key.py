@@ -139,9 +139,9 @@ class _Rotation(Application):
         if not is_new:
             text = "warning: the members already used the last key. If that is the old key, it is"
             print(text, "still valid: run the command again with --key OLD,NEW", file=sys.stderr)
-        if left := self._departed:
+        if left := [name for name in self._departed if name not in failed]:
             shown = ", ".join(left[:NAMES_SHOWN]) + ", ..." * (len(left) > NAMES_SHOWN)
-            text = "warning: these members have left, and need the new key to return:"
+            text = "warning: these members have left or failed, and need the new key to return:"
             print(text, printable(shown), file=sys.stderr)
         if failed:
             text = "warning: these failed members were left out, and need the new key to rejoin:"

@@ -335,8 +335,8 @@ class GossipDiscovery:
                 self._log.write(WARNING, f"the key rotation has stopped: {event.reason}")
             case RotationAdvanced(departed=names) if names:
                 shown = ", ".join(map(repr, names[:20])) + ", ..." * (len(names) > 20)
-                text = "the key rotation is done, but members that left need the new key to return"
-                self._log.write(WARNING, f"{text}: {shown}")
+                text = "members that left or failed need the new key to return"
+                self._log.write(WARNING, f"the key rotation is done, but {text}: {shown}")
             case NameConflictDecided(kept=False):
                 self._log.write(ERROR, f"stopping, because {_NAME_TAKEN}")
                 assert self._block is not None

@@ -205,6 +205,18 @@ def test_intents_about_unknown_members_are_forgotten_after_a_while() -> None:
     assert status(a, "b") is ALIVE
 
 
+def test_a_repeated_intent_about_an_unknown_member_is_kept_longer_but_not_passed_on() -> None:
+    a = machine(recent_intent_timeout=20.0)
+    hears(a, leave("b", 5), now=1.0)
+    wait(a, 20.0)
+
+    hears(a, leave("b", 5), now=20.0)
+    assert not only(wait(a, 40.0), Broadcast)
+    joins(a, "b", now=40.0)
+
+    assert status(a, "b") is LEAVING
+
+
 def test_only_so_many_intents_about_unknown_members_are_kept() -> None:
     a = machine(recent_intents_max=2)
 

@@ -22,7 +22,7 @@ from serfevents.keys import BATCH_MAX, RETRIES
 from serfevents.keytext import encode_key
 from serfevents.rotation import check_rotation
 from serfevents.wire.codec import encode_key_response, encode_leave
-from serfevents.wire.messages import FLAG_NO_BROADCAST, KeyResponse, LeaveIntent, Query
+from serfevents.wire.messages import FLAG_NO_BROADCAST, KeyResponse, LeaveIntent, PushPull, Query
 from tests.serfevents.vocabulary import (
     Sent,
     Told,
@@ -32,6 +32,7 @@ from tests.serfevents.vocabulary import (
     hears,
     joins,
     machine,
+    merges,
     only,
     wait,
 )
@@ -627,6 +628,31 @@ def test_a_leaver_that_was_never_known_is_named_in_the_first_hour(
     made = cluster.members["a"]
     made.handle_timeout(now)
     made.receive(encode_leave(LeaveIntent(5, "gone")), address("b"), now)
+
+    made.rotate_keys(NEW, now)
+    cluster.run(now)
+
+    assert cluster.events[-1] == RotationAdvanced(Rotation(NEW, Stage.DONE), departed)
+
+
+@pytest.mark.parametrize(
+    ("exchanges", "now", "departed"),
+    [
+        ([0.0], 0.0, ("failed",)),
+        ([0.0, 290.0], 330.0, ("failed",)),
+        ([4000.0], 4000.0, ("failed",)),
+        ([0.0], 330.0, ()),
+    ],
+)
+def test_a_failed_member_that_was_never_known_is_named_while_peers_list_it(
+    exchanges: list[float], now: float, departed: tuple[str, ...]
+) -> None:
+    cluster = Cluster("a")
+    made = cluster.members["a"]
+    for at in exchanges:
+        made.handle_timeout(at)
+        merges(made, PushPull(ltime=6, status_ltimes={"failed": 5}), now=at)
+    made.handle_timeout(now)
 
     made.rotate_keys(NEW, now)
     cluster.run(now)

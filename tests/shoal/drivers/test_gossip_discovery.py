@@ -288,7 +288,7 @@ async def test_a_running_pool_rotates_its_key_and_logs_an_interruption(pool):
     await asyncio.sleep(10)
     gossip.call(gossip.agent.rotate_keys, OLD)
     await asyncio.sleep(10)
-    assert "members that left need the new key to return: 'c'" in pool.log()
+    assert "members that left or failed need the new key to return: 'c'" in pool.log()
 
 
 @pytest.mark.slow

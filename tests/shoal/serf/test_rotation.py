@@ -203,3 +203,23 @@ def test_a_new_member_names_the_leavers_of_its_peers_in_its_first_hour(delay, de
     pool.join("tool", "n1")
 
     assert pool.rotate("tool").departed == departed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("delay", [0, 3600])
+def test_a_new_member_names_a_member_that_failed_before_it_joined(delay):
+    pool = Pool()
+    pool.crash("n3")
+    pool.run(60)
+    pool.add("tool")
+    if delay:
+        pool.fast_forward(delay)
+    pool.join("tool", "n1")
+
+    assert pool.rotate("tool").departed == ("n3",)
+
+    pool.first_keys = [KEYS[1]]
+    pool.restart("n3")
+    pool.join("n3", "n1")
+    assert pool.run_until(lambda: len(pool.machine("tool").members) == 4, 10)
+    assert pool.rotate("tool").departed == ()
