@@ -30,8 +30,9 @@ from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.results import for_level
 from shoal.node.wire.status import STATUS_REQUEST
 
-#: Maximum number of requests in flight on one client connection.
-REQUESTS_MAX: Final = 4096
+#: Maximum number of requests in flight on one client connection. A Consul client agent sends one
+#: request for each table of a blocking query, so this admits 4,096 queries of three tables.
+REQUESTS_MAX: Final = 3 * 4096
 
 #: Bytes of unanswered writes above which a connection is not read. A client that limits its writes
 #: in flight stays below this, so its pings and renewals are always read.

@@ -13,6 +13,7 @@ from shoal.consul.state.calls import Call, name_of
 from shoal.consul.state.reader import CHANGED, KEY_WATCH
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import server
+from shoal.node.server import inbound
 from tests.runtime.consul.replica import State
 from tests.support.consul.datacenters import ask
 from tests.support.consul.registration import register
@@ -107,6 +108,24 @@ def test_a_restore_ends_a_query(agents, via, path):
         urlopen(Request(f"{consul.url}/v1/snapshot", snapshot, method="PUT")).close()
 
         assert query.result()[1] == before
+
+
+@pytest.mark.slow
+def test_a_client_agent_writes_beside_4000_queries_of_three_tables(agents, monkeypatch):
+    scale = 200  # The limit and the number of queries are both divided by this.
+    monkeypatch.setattr(inbound, "REQUESTS_MAX", inbound.REQUESTS_MAX // scale)
+    consul, client, number = agents["server"], agents["client"], 4000 // scale
+    wait_until(lambda: not waiting(consul))
+    index, _ = get(client, "internal/ui/nodes")
+    with ThreadPoolExecutor(number) as pool:
+        queries = [pool.submit(get, client, "internal/ui/nodes", index) for _ in range(number)]
+        try:
+            wait_until(lambda: waiting(consul) == 3 * number)
+            assert ask(client, "PUT", "/v1/kv/colour", "blue") is True
+        finally:
+            ask(consul, "PUT", "/v1/catalog/register", change("nodes"))
+
+        assert all(query.result()[0] > index for query in queries)
 
 
 @pytest.mark.parametrize(
