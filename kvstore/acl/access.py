@@ -130,8 +130,8 @@ class Acl:
         self._compiled_policies: _Compiled = {}
         self._compiled_tokens: _Compiled = {}
         # Cached authorizers by what a token grants, so a changed token finds another one. Any other
-        # change replaces the cache last, and `authorizer` fetches it first, so an overlapping read
-        # cannot leave outdated rules for a command.
+        # change replaces the cache after the tables, and `authorizer` fetches it first, so an
+        # overlapping read cannot leave outdated rules for a command.
         self._authorizers: dict[object, Authorizer] = {}
 
     @property
@@ -202,6 +202,10 @@ class Acl:
                 allow=self._mode is AclMode.ALLOW,
                 management=token.management,
             )
+            current = self._tokens.get(accessor, _ANONYMOUS)
+            if current is not token or cache is not self._authorizers:
+                # This read overlapped a change, and may have cached the rules that it removed.
+                self._compiled_policies, self._compiled_tokens, self._authorizers = {}, {}, {}
         return found
 
     def explain(
@@ -278,6 +282,7 @@ class Acl:
         assert self.problem(policy) is None, self.problem(policy)
         self._policies.assign(policy.name, policy)
         self._authorizers = {}
+        self._compiled_policies.pop(policy.name, None)
 
     def set_role(self, role: Role) -> None:
         """Add or replace a role.
@@ -307,8 +312,8 @@ class Acl:
         created again.
         """
         is_dropped = name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
-        self._compiled_policies.pop(name, None)
         self._authorizers = {}
+        self._compiled_policies.pop(name, None)
         return is_dropped
 
     def drop_role(self, name: str) -> bool:
@@ -319,9 +324,11 @@ class Acl:
 
     def drop_token(self, accessor: str) -> bool:
         token = self._tokens.discard(accessor)
-        self._compiled_tokens.pop(accessor, None)
         if token is None:
             return False
+        _, own = self._compiled_tokens.pop(accessor, (None, None))
+        # Another token with the same grants builds the authorizer again, from compiled rules.
+        self._authorizers.pop((token.policies, token.roles, token.management, own), None)
         self._by_secret.pop(token.secret, None)
         return True
 

@@ -221,3 +221,35 @@ def test_a_read_leaves_nothing_outdated_in_a_cache(name, module, command):
             server = Server()
             interrupt(partial(server.apply, encoded(command)), line, partial(server.read, name))
             assert server.outcome() == expected, line
+
+
+@pytest.mark.parametrize("interrupted", ["the read", "the change"])
+@pytest.mark.parametrize(
+    ("change", "key"),
+    [
+        (lambda acl: acl.drop_token("t"), "own"),
+        (lambda acl: acl.set_token(kv.Token("t")), "own"),
+        (lambda acl: acl.drop_policy("p"), "shared"),
+        (lambda acl: acl.set_policy(kv.Policy("p")), "shared"),
+    ],
+    ids=["drop_token", "set_token", "drop_policy", "set_policy"],
+)
+def test_a_read_keeps_no_removed_rule_in_effect_or_in_memory(change, key, interrupted):
+    def prepare():
+        acl = access.Acl(kv.AclMode.DENY)
+        acl.set_policy(kv.Policy("p", (kv.Rule("key", "shared", kv.Level.READ),)))
+        acl.set_token(kv.Token("t", policies=("p",), rules=(kv.Rule("key", "own", kv.Level.READ),)))
+        steps = partial(acl.authorizer, "t"), partial(change, acl)
+        return acl, *(steps if interrupted == "the read" else reversed(steps))
+
+    lines = {}
+    trace(prepare()[1], lines.setdefault)
+    assert len(lines) > 3
+
+    for line in lines:
+        acl, first, second = prepare()
+        interrupt(first, line, second)
+        compiled = [*acl._compiled_policies.values(), *acl._compiled_tokens.values()]
+        assert key not in [rule.label for rules, _ in compiled for rule in rules], line
+        assert not any(it.allows_key(key, kv.Level.READ) for it in acl._authorizers.values()), line
+        assert not acl.explain("t", "get", key).allowed, line

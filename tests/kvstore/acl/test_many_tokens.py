@@ -105,6 +105,60 @@ def test_dropped_tokens_and_policies_leave_no_compiled_rules():
     assert acl._compiled_policies == acl._compiled_tokens == acl._authorizers == {}
 
 
+@pytest.mark.parametrize("rules", [(), (prefix("b"),)], ids=["no rules", "rules of its own"])
+@pytest.mark.parametrize("change", [kv.DropToken("t"), kv.SetToken(kv.Token("t"))])
+def test_a_dropped_or_replaced_token_frees_only_its_own_authorizer(change, rules):
+    store = guarded(
+        kv.SetPolicy(kv.Policy("p", (prefix("a"),))),
+        kv.SetToken(kv.Token("t", policies=("p",), rules=rules)),
+        kv.SetToken(kv.Token("other", policies=("p",), rules=(prefix("c"),))),
+    )
+    kept = [store.acl.authorizer(name) for name in ("root", "other")]
+    store.acl.authorizer("t")
+
+    assert store.apply(change, actor="root").result
+
+    assert list(store.acl._authorizers.values()) == kept
+    assert list(store.acl._compiled_tokens) == ["other"]
+
+
+def test_a_token_keeps_its_rights_when_another_with_the_same_grants_is_dropped():
+    store = guarded(
+        kv.SetPolicy(kv.Policy("p", (prefix("a"),))),
+        *(kv.SetToken(kv.Token(name, policies=("p",))) for name in "tu"),
+    )
+    assert store.acl.authorizer("t") is store.acl.authorizer("u")
+
+    assert store.apply(kv.DropToken("t"), actor="root").result
+
+    assert [store.acl.explain("u", "get", key).allowed for key in "ab"] == [True, False]
+
+
+def test_a_replaced_policy_leaves_no_compiled_rules():
+    acl = Acl(kv.AclMode.DENY)
+    acl.set_policy(kv.Policy("p", (prefix("a"),)))
+    acl.set_token(kv.Token("t", policies=("p",)))
+    acl.authorizer("t")
+
+    acl.set_policy(kv.Policy("p"))
+
+    assert acl._compiled_policies == acl._authorizers == {}
+
+
+def test_a_range_is_denied_if_any_part_of_it_is():
+    # The first rule of "narrow" loses to that of "wide", and must not end the search.
+    store = guarded(
+        kv.SetPolicy(kv.Policy("wide", (prefix("a/", WRITE), prefix("a/1/", WRITE)))),
+        kv.SetPolicy(kv.Policy("narrow", (prefix("a/1/", READ), prefix("a/2/", DENY)))),
+        kv.SetToken(kv.Token("t", policies=("wide", "narrow"))),
+        kv.Put("a/2/secret"),
+    )
+
+    assert store.apply(kv.DeleteRange("a/1/"), actor="t").ok
+    assert store.apply(kv.DeleteRange("a/"), actor="t").result.code == "denied"
+    assert store.get("a/2/secret")
+
+
 def test_a_busy_token_with_many_policies_is_as_fast_as_with_one():
     def cost(size):
         rules = [prefix(f"{number:02}/") for number in range(20)]
