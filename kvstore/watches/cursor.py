@@ -112,12 +112,12 @@ class WatchCursor:
             self.pending.append(change)
         return True
 
-    def notify_all(self, sequences: list[int], changes: list[Change]) -> bool:
-        """Like `notify`, for one or more changes in order."""
+    def notify_all(self, sequences: list[int], changes: list[Change]) -> None:
+        """Queue one or more changes in order, as `notify` does."""
         if len(self.pending) + len(changes) <= self.room:
             self.pending += changes
-            return True
-        return self.place is None and self._queue(sequences, changes) is not None
+        elif self.place is None:
+            self._queue(sequences, changes)
 
     def go_on_at(self, sequence: int) -> None:
         """Make a watch that has missed changes catch up from the store's change history.
@@ -208,8 +208,8 @@ class WatchCursor:
         wanted = list(map(is_not if "put" in kinds else is_, map(_new, changes), repeat(None)))
         return list(compress(sequences, wanted)), list(compress(changes, wanted))
 
-    def _queue(self, sequences: list[int], changes: list[Change]) -> bool | None:
-        """Queue the wanted `changes`; return whether all fit, or None if none is wanted.
+    def _queue(self, sequences: list[int], changes: list[Change]) -> bool:
+        """Queue the wanted `changes`; return whether all fit.
 
         The cursor moves to the first change that does not fit.
         """
@@ -223,7 +223,7 @@ class WatchCursor:
                 return False
             first, taken = taken, taken + capacity - len(pending)
             pending += changes[first:taken]
-        return True if changes else None
+        return True
 
     def _read_on(self, history: History, end: int) -> None:
         """Read the next changes from the history, and queue the changes that match the watch.
@@ -240,7 +240,7 @@ class WatchCursor:
         )
         while place < end and budget > 0:
             found, place, cost = find(history, bounds, (place, end), wanted, budget)
-            if found and self._queue(found, history.each_at(found)) is False:
+            if found and not self._queue(found, history.each_at(found)):
                 return
             budget -= cost
             wanted += len(found)  # The watch filters or coalesces changes, so take larger steps.

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TypeAlias
 
-from kvstore.change import Change
+from kvstore.change import NEW, REVISION, Change
 from kvstore.watches.cursor import WatchCursor
 from kvstore.watches.index import WatchIndex
 from kvstore.watches.values import WatchSpec
@@ -17,43 +18,54 @@ Watcher: TypeAlias = WatchCursor | Wait
 class Group:
     """Several watchers of the same keys. To a caller of `notify`, it looks like a `Wait`.
 
-    The members get the first change of a dispatch at once, so that they become ready in the order
-    of the changes. They get the other changes from `flush`.
+    The members get the first change of a dispatch at once, and so each later one that makes a
+    member ready. They thus become ready in the order of the changes. The rest comes from `flush`.
     """
 
-    __slots__ = ("_changes", "_owner", "_sequences", "id", "members", "pending", "room", "spec")
+    __slots__ = ("_changes", "_due", "_owner", "_sequences", "id", "members", "pending", "spec")
+
+    room = 0
 
     def __init__(self, id_: int, first: Watcher, owner: Groups) -> None:
         self.id, self.spec, self._owner = id_, first.spec, owner
         self.members = {first.id: first}
         self.pending: list[Change] = []
-        self.room = 0
         self._sequences: list[int] = []
         self._changes: list[Change] = []
+        # For each kind of change, the first revision that would make another member ready.
+        self._due: dict[str, float] = {}
 
     def notify(self, sequence: int, change: Change) -> bool:
         """Take a change. The result is False, because the group itself is never ready."""
         owner = self._owner
-        if self.id in owner.notified:
+        kind = "delete" if change[NEW] is None else "put"
+        if self.id in owner.notified and change[REVISION] < self._due[kind]:
             self._sequences.append(sequence)
             self._changes.append(change)
             return False
+        self.flush()
         owner.notified[self.id], ready = self, owner.ready
+        due = self._due = {"put": inf, "delete": inf}
         for id_, watcher in self.members.items():
             if len(watcher.pending) < watcher.room:
                 watcher.pending.append(change)
                 ready[id_] = None
             elif watcher.notify(sequence, change):
                 ready[id_] = None
+            elif id_ not in ready:
+                spec = watcher.spec
+                first = watcher.index + 1 if isinstance(watcher, Wait) else spec.from_revision or 0
+                for kind in spec.kinds:
+                    due[kind] = min(due[kind], first)
         return False
 
     def flush(self) -> None:
-        sequences, changes, ready = self._sequences, self._changes, self._owner.ready
+        sequences, changes = self._sequences, self._changes
         if changes:
             self._sequences, self._changes = [], []
-            for id_, watcher in self.members.items():
-                if watcher.notify_all(sequences, changes):
-                    ready[id_] = None
+            for watcher in self.members.values():
+                if not isinstance(watcher, Wait):
+                    watcher.notify_all(sequences, changes)
 
 
 class Groups:

@@ -57,10 +57,6 @@ class Wait:
         self.is_ready = self.is_ready or change[REVISION] > self.index
         return self.is_ready
 
-    def notify_all(self, sequences: list[int], changes: list[Change]) -> bool:
-        """Like `notify`, for one or more changes in order."""
-        return self.notify(sequences[-1], changes[-1])
-
 
 def selected_by(query: Query) -> WatchSpec:
     match query:

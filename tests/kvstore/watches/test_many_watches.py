@@ -111,6 +111,67 @@ def test_watchers_of_the_same_keys_become_ready_in_the_order_of_the_changes():
     assert rig.hub.ready() == tuple(ids[at] for at in (1, 4, 3, 0, 2))
 
 
+@pytest.mark.parametrize(
+    "start",
+    [
+        lambda rig: rig.watch(key="a", kinds=("delete",)),
+        lambda rig: rig.watch(key="a", from_revision=3, may_lag=True),
+        lambda rig: rig.hub.wait(kv.Get("a"), 2, 0.0),
+    ],
+    ids=["a kind", "a first revision", "a blocking query"],
+)
+def test_watchers_that_ignore_the_first_change_become_ready_at_their_own(start):
+    rig = Rig()
+    plain, before, after = (rig.watch(key=key) for key in "abc")
+    late = start(rig), start(rig)
+
+    rig.do(kv.Put("a"), kv.Put("b"), kv.Delete("a"), kv.Put("c"), kv.Put("a"))
+
+    assert rig.hub.ready() == (plain, before, *late, after)
+    assert [revision for _, _, revision in rig.told(plain)] == [1, 3, 5]
+
+
+def test_watchers_become_ready_in_the_same_order_however_often_the_caller_asks(seed):
+    def order(*, asks):
+        rng, rig = Random(seed), Rig()
+        for key in rng.choices("abc", k=30):
+            kinds = rng.choice([("put",), ("delete",), ("put", "delete")])
+            rig.watch(key=key, kinds=kinds, from_revision=rng.randint(1, 30), may_lag=True)
+            rig.hub.wait(kv.Get(key), rng.randint(1, 30), 0.0)
+        for key in rng.choices("abc", k=40):
+            rig.do(rng.choice([kv.Put(key, force=True), kv.Delete(key)]))
+            if asks:
+                rig.hub.ready()
+        return rig.hub.ready()
+
+    assert order(asks=False) == order(asks=True)
+
+
+def test_watchers_that_ignore_a_deletion_cost_no_step_for_each_key():
+    def cost(watchers, keys):
+        rig = Rig()
+        rig.do(*(kv.Put(f"web/{number}") for number in range(keys)))
+        for _ in range(watchers):
+            rig.watch(prefix="web/", kinds=("put",))
+            rig.hub.wait(kv.Count("web/"), 1000, 0.0)
+        return lines_of(lambda: (rig.do(kv.DeleteRange("web/")), rig.hub.ready()))
+
+    assert cost(4, 40) - cost(2, 40) == cost(4, 10) - cost(2, 10)
+
+
+def test_watches_of_ranges_with_the_same_start_get_their_own_events():
+    rig = Rig()
+    ids = [rig.watch(start="a", end=end) for end in ("c", "b", None)]
+
+    rig.do(kv.Put("a"), kv.Put("b"), kv.Put("c"))
+
+    assert [[key for _, key, _ in rig.told(id_)] for id_ in ids] == [
+        ["a", "b"],
+        ["a"],
+        ["a", "b", "c"],
+    ]
+
+
 def resume(rig, hosts, select):
     for host in hosts:
         assert len(rig.told(rig.watch(**select(host), from_revision=1))) == 1
