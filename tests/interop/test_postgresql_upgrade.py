@@ -1,4 +1,4 @@
-"""The upgrade of a schema that older clients have created, and keep using."""
+"""The upgrade of a schema that an older release has created."""
 
 import os
 import subprocess

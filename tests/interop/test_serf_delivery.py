@@ -1,4 +1,4 @@
-"""Joins, direct queries and large histories, with Serf's agent and with earlier releases."""
+"""Joins, direct queries and large histories, with Serf's agent and with the last release."""
 
 import sys
 from contextlib import ExitStack, closing

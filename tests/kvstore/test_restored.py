@@ -114,7 +114,7 @@ def test_a_snapshot_as_initial_state_keeps_its_sessions():
     assert not cluster.do(kv.SessionRenew(("alice",))).missing
 
 
-def test_a_log_that_the_previous_release_restored_replays_as_before():
+def test_a_log_that_0_6_restored_replays_as_before():
     cluster = Cluster(old="a", initial_state=with_lock(old="a").backup())
     assert not cluster.do(kv.SessionRenew(("alice",))).missing
     before, cluster.old = digests(cluster), ""

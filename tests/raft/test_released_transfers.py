@@ -1,4 +1,4 @@
-"""Snapshots and moves between servers of earlier releases and of this one."""
+"""Snapshots and moves between servers of the last release and of this one."""
 
 from collections import deque
 from random import Random
@@ -82,11 +82,11 @@ class Host(Peer):
 
 
 class Pair(Network):
-    def __init__(self, a, b, rate):
+    def __init__(self, a, b):
         super().__init__(1, latency=(0.01, 0.012), buffer=1)
         self.enter("a", a)
         self.enter("b", b)
-        self.throttle("b", rate, queue_size=1 << 22)
+        self.throttle("b", 125_000, queue_size=1 << 22)
 
     def route(self, name, output):
         self.send(name, output[0], "receive", (output[1],))
@@ -97,20 +97,14 @@ class Pair(Network):
         return [type(each).__name__ for each in outcomes] == ["RequestCompleted"] * count
 
 
-directions = pytest.mark.parametrize(
-    ("sender", "receiver", "rate"),
-    [
-        ("new", LAST, 125_000),
-        (LAST, "new", 125_000),
-    ],
-)
+directions = pytest.mark.parametrize(("sender", "receiver"), [("new", LAST), (LAST, "new")])
 
 
 @directions
 @pytest.mark.parametrize("loss", [0.0, 0.05])
-def test_a_new_server_receives_a_snapshot(sender, receiver, rate, loss):
+def test_a_new_server_receives_a_snapshot(sender, receiver, loss):
     b = Server(receiver, "b")
-    pair = Pair(Server(sender, "a", initial=["a"], initial_state=STATE), b, rate)
+    pair = Pair(Server(sender, "a", initial=["a"], initial_state=STATE), b)
     pair.run(3.0)
     pair.conditions(loss=loss)
 
@@ -122,9 +116,9 @@ def test_a_new_server_receives_a_snapshot(sender, receiver, rate, loss):
 
 
 @directions
-def test_concurrent_moves_complete(sender, receiver, rate):
+def test_concurrent_moves_complete(sender, receiver):
     b, groups, state = Host(receiver, "b"), [f"g{number}" for number in range(6)], STATE[:60_000]
-    pair = Pair(Host(sender, "a"), b, rate)
+    pair = Pair(Host(sender, "a"), b)
     for group in groups:
         pair.give("a", "call", ("create", [group, ["a"]]), state=state)
     assert pair.completes(6, within=5.0)

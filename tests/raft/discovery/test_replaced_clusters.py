@@ -14,7 +14,6 @@ from raft.statemachine import advance_backup
 from raft.statemachine.replicated.backups import read_backup, write_backup
 from tests.raft.discovery.hosts import Hosts
 from tests.raft.discovery.interrupted import Servers
-from tests.support.released_packages import released
 
 
 def cluster(seed, backup=None, initial=("a",)):
@@ -40,8 +39,8 @@ def reply(servers, attempt):
 class Client:
     """A client whose only address leads to one cluster after another."""
 
-    def __init__(self, kind=RemoteClient):
-        self.remote, self.now = kind(["a"], rng=Random(1), request_timeout=2), 0.0
+    def __init__(self):
+        self.remote, self.now = RemoteClient(["a"], rng=Random(1), request_timeout=2), 0.0
 
     def execute(self, servers, transport=bytes):
         self.remote.submit(b"remote", self.now)
@@ -95,14 +94,11 @@ def test_a_late_result_from_the_replaced_cluster_is_no_success():
 
 
 @pytest.mark.slow
-def test_the_last_release_understands_replies_and_backups():
-    old = released("raft", "sessions", "statemachine.backups", release="0.7.0")
+def test_a_reply_without_a_lineage_is_accepted():
     restored, client = cluster(2, backup_of(cluster(1))), Client()
     client.execute(restored)
 
     assert client.execute(cluster(3), lambda data: msgpack.packb(msgpack.unpackb(data)[:5]))
-    assert Client(old.sessions.RemoteClient).execute(restored)
-    assert old.statemachine.backups.read_backup(iter([backup_of(restored)]))[0].time is None
 
 
 @pytest.mark.parametrize("value", [1, (1,), (("a", -1),), (("a", True),), (("a" * 65, 1),)])

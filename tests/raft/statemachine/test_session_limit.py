@@ -17,7 +17,7 @@ from tests.support.released_packages import released
 pytestmark = pytest.mark.slow
 
 DEFAULT, RAISED = 4096, 8192
-#: How a server runs: the last release, this release without the setting, or with it.
+#: How a server runs: the last release, or this one without the setting or with it.
 OLD, PLAIN, LARGE = None, DEFAULT, 5000
 
 

@@ -90,8 +90,8 @@ def test_a_fast_application_writes_no_more_snapshots_than_entries(driver):
     ("cost", "size", "state"),
     [(0.005, 20, 2 * MIB), (0.001, 2000, 100 * MIB), (0.000_3, 500, 24 * MIB)],
 )
-def test_a_slow_application_replays_no_more_than_in_1_5(driver, cost, size, state):
-    old = released("raft", "statemachine", release="1.5.0").statemachine
+def test_a_slow_application_replays_no_more_than_in_the_last_release(driver, cost, size, state):
+    old = released("raft", "statemachine").statemachine
     before = replay(Padded(state, cost), driver, size=size, api=old)
 
     assert replay(Padded(state, cost), driver, size=size) <= before

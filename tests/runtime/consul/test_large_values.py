@@ -42,7 +42,9 @@ def test_values_within_the_limits_are_written_read_and_restored() -> None:
 
 
 @pytest.mark.parametrize("are_upgraded", [False, True])
-def test_servers_of_the_last_release_that_refuse_them_still_agree(*, are_upgraded: bool) -> None:
+def test_large_values_are_accepted_only_after_all_servers_are_upgraded(
+    *, are_upgraded: bool
+) -> None:
     state = State()
     state.write(tokens.establish, settings(CoverRecords=are_upgraded, Enabled=False), None)
     write = (keys.put, "a", VALUE, 0, None, None, None)

@@ -24,7 +24,7 @@ from raft.statemachine.replicated.control import REPORT, control_entry
 from tests.manual import ROOT
 from tests.support import waiting
 from tests.support.ports import free_port
-from tests.support.releases import LAST, unpack
+from tests.support.releases import unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -135,14 +135,9 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
-@pytest.mark.parametrize(
-    ("release", "version"),
-    [(LAST, 3)],
-)
-def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
-    old, servers = unpack(tmp_path / "release", release), kind()
+def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
+    old, servers = unpack(tmp_path / "release"), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
-    stopping = set()  # Releases up to 1.0 can print a traceback if a client connects meanwhile.
 
     def start(number, code):
         arguments = servers.arguments(tmp_path / str(number), number)
@@ -158,19 +153,15 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, rel
         stack.callback(process.kill)
 
     def upgrade(number):
-        stopping.add(number)
         processes[number].kill() if number == 1 else processes[number].terminate()
         processes[number].wait(120)
-        stopping.remove(number)
         start(number, ROOT)
 
     def keep_writing(number):
         names = (f"key-{number}-{serial}" for serial in count())
         while not is_over.wait(0.05):
-            if number in stopping:
-                continue
             with suppress(*UNAVAILABLE), servers.writer(number) as write:
-                while not is_over.wait(0.01) and number not in stopping:
+                while not is_over.wait(0.01):
                     write(name := next(names))
                     acknowledged[number].append(name)
 
@@ -194,7 +185,6 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, rel
         writers = [pool.submit(keep_writing, number) for number in range(3)]
         for number in range(3):
             wait_for_writes()
-            assert version == 3 or not any("version 3 is active" in text for text in logs())
             upgrade(number)
         wait_until(lambda: all("store version 3 is active" in text for text in logs()))
         if kind is Etcd:  # This release stops while its own client writes.

@@ -15,7 +15,7 @@ import shoal.sync
 from shoal.node.state.versions import VERSIONS
 from tests.manual import ROOT
 from tests.support.ports import free_port
-from tests.support.releases import LAST, unpack
+from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -23,12 +23,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 QUOTA, HISTORY = 64 << 20, 50_000
 
 
-@pytest.mark.parametrize(
-    ("release", "version"),
-    [(LAST, 3)],
-)
-def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
-    old, processes, acknowledged = unpack(tmp_path / "release", release), {}, []
+def test_no_write_and_no_setting_is_lost(tmp_path):
+    old, processes, acknowledged = unpack(tmp_path / "release"), {}, []
     addresses, pages = ([f"127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))
     is_over, newest = threading.Event(), max(VERSIONS)
 
@@ -89,7 +85,7 @@ def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
             deploy(number, code)
         for number in range(3):
             deploy(number, ROOT)
-        assert gauges("version") == {version}
+        assert gauges("version") == {3}
         versions("--release")
         wait_until(lambda: gauges("version") == {newest})
         for _ in range(4):  # more than the history holds

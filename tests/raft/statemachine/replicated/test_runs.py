@@ -106,7 +106,7 @@ def apply(applier, payloads, package=raft, first=None):
 @pytest.mark.slow
 @pytest.mark.parametrize("application", [Recorder, Timed, Durable, TimedDurable])
 @pytest.mark.parametrize("log_seed", range(6))
-def test_random_splits_match_the_release(application, log_seed):
+def test_random_splits_of_a_log_replay_as_in_0_7(application, log_seed):
     rng, release = (
         Random(log_seed),
         released("raft", "statemachine", "sessions", release="0.7.0"),
