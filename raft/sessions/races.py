@@ -1,6 +1,6 @@
 """Finds out whether another server would answer a client much sooner than its current one.
 
-While results are slow, the client now and then sends a copy of a command to another server. The
+While results are slow, a busy client now and then sends a copy of a command to another server. The
 session executes the command once. Both copies meet the same load, so a slow cluster has no clear
 winner, and a server that is down delays no command.
 

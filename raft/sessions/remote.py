@@ -8,21 +8,18 @@ A window limits the attempts in flight. It shrinks when a server refuses one. Wh
 up, it also keeps the round trip short, and commands whose callers are about to give up yield to
 newer ones.
 
-Three rules keep one slow or silent server from stalling the client:
+`RemoteClient` states the rules for slow, silent and overloaded servers. Their reasons are these:
 
-1. A timeout abandons the calls that a later one has overtaken, to free their connections. That
-   costs handshakes, so it does not while results arrive that suggest a busy host. A silent server's
-   calls may then fill the pool. For a while, after a result, a timeout thus also abandons those of
-   the previous one, and a slow result abandons the overtaken calls if they have all stayed silent.
-2. The client moves to a server that wins one of its `races`. A driver that blocks in each call
-   would wait for a silent rival. The copy therefore follows only if the driver has taken the
-   original, and then calls `handle_timeout` before it reports any reply.
-3. A slow server may redirect a command. The client repeats it under the same name, which may be a
-   balancer's, and races at once. If that finds no other server, it stops following `redirects`.
-
-A server that a crowd of clients overloads adds a retry-after to its refusals. The client then
-pauses, with jitter, even if its command ends. For a while it also races no servers, and waits
-longer for a reply, because further calls would renew the overload.
+1. Abandoning a call frees its connection, but costs a handshake. The client therefore keeps its
+   calls while results arrive that suggest a busy host. A silent server's calls may then fill the
+   pool. For a while, after a result, a timeout thus also abandons those of the previous one, and a
+   slow result abandons the overtaken calls if they have all stayed silent.
+2. A driver that blocks in each call would wait for a silent rival. A race's copy therefore follows
+   only if the driver has taken the original, and then calls `handle_timeout` before it reports any
+   reply.
+3. A redirected command is repeated under the same name, because that may be a balancer's.
+4. The pause after a retry-after outlasts its command, and has jitter. Otherwise the crowd would
+   return at once, and renew the overload. Copies and early retries would renew it too.
 
 Source: Raft dissertation 6.1 to 6.3.
 """
@@ -154,10 +151,28 @@ class RemoteClient(NoShallowCopy):
     send, and one `CommandFinished` for each command. A server passes the attempt's data to
     `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
-    The client sends fewer at a time to an overloaded server, and leaves one that is much slower
-    than the others. A driver may block in each call, and then pass the reply to `receive` at once.
-    It may also overlap its calls. If they share a limited number of connections, use `abandon`.
-    After a refusal with a retry-after, the client pauses, even if commands time out meanwhile.
+
+    A server may be much slower than the others. After a redirect or a slow result, the client now
+    and then sends a copy of a command to another of its `servers`, and moves there if that answers
+    much sooner. This is called a race. The copy costs a log entry. A race begins only within
+    `retry_timeout` of that redirect or result, so a client that writes less often leaves a slow
+    server only after a redirect or a timeout. If redirects lead to no other server, the client asks
+    the slow one to serve it.
+
+    A driver may overlap its calls. Those to a silent server can then occupy every connection of a
+    pool. A call is overtaken if a later call has a result. After `retry_timeout`, `abandon` may
+    tell the driver to cancel the overtaken calls. If results arrive within the next
+    `request_timeout`, it may also name other calls that have timed out. If no call is overtaken, as
+    on a pool's only connection, each continues until its `Attempt.timeout`.
+
+    A driver may instead block in each call. It must then pass the reply to `receive` before it
+    calls `handle_timeout`. Such a driver gets a copy only after a redirect. A silent server blocks
+    it for the copy's `timeout`, which is normally half of `retry_timeout`.
+
+    An overloaded server refuses commands, and the client then sends fewer at a time. If a refusal
+    has a retry-after, the client pauses for between a third of that time and all of it, or until a
+    result arrives. Commands can time out meanwhile. For three times the retry-after, the client
+    sends no copies, and waits up to half of `request_timeout` for a reply.
 
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
