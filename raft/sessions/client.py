@@ -143,4 +143,4 @@ class RunSession(ClientSession):
         self._acknowledged = next(iter(outstanding), self._next)
 
 
-Session = ClientSession  # the name before version 0.4
+Session = ClientSession  # a released name

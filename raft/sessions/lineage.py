@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import TypeAlias
 
-#: A cluster's ID and its origin. A backup of Shoal 0.7 has the origin 0, which matches any other.
+#: A cluster's ID and its origin. A backup that records no origin has 0, which matches any other.
 Cluster: TypeAlias = tuple[str, int]
 #: A cluster, followed by its predecessors; empty if unknown.
 Lineage: TypeAlias = tuple[Cluster, ...]

@@ -1099,7 +1099,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         return self._monitor.status.marks_restores
 
     def _may_replay(self) -> bool:
-        # A new server of Shoal 1.5 would halt at the entry that has raised the limit.
+        # A server that cannot raise its limit halts at the entry that raises it, but can restore a
+        # snapshot with the higher limit.
         return self.settings.starts_empty and self.control.sessions_max == SESSIONS_MAX
 
     def _exclusion_in(self, configuration: Configuration) -> Failure | None:
