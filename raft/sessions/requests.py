@@ -211,13 +211,7 @@ def read_run(entries: Iterable[bytes], offset: int, first: CommandFields) -> lis
 
 
 def read_request(data: bytes) -> CommandFields | Register | Close:
-    """Decode a client session request; a faster alternative to `decode_request`.
-
-    A `Command` is returned as the plain tuple `(session, serial, acknowledged, payload)`.
-
-    Raises:
-        ValueError: `data` is malformed, has an unsupported version, or has extra elements.
-    """
+    """Like `decode_request`, but faster, because a `Command` is returned as a plain tuple."""
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)
         if len(elements) == _COMMAND_LENGTH:  # A pattern would take twice as long.

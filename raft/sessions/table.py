@@ -306,7 +306,6 @@ class Sessions(NoShallowCopy):
 
     @classmethod
     def _parsed(cls, elements: Any) -> Sessions:
-        """Build a session table from the decoded elements of its msgpack array."""
         version, sessions_max, outstanding_max, retained_bytes_max, *columns = elements
         if version != _VERSION:
             raise ValueError(
@@ -325,11 +324,7 @@ class Sessions(NoShallowCopy):
         return table
 
     def _fill(self, ids: bytes, bounds: bytes, counts: bytes, serials: bytes, *blob: Any) -> None:
-        """Restore the Raft client sessions that `export` has serialized.
-
-        Each argument is a packed column of the session table. For example, `ids` holds all session
-        IDs.
-        """
+        """Restore the sessions from the packed columns of `export`."""
         remaining = iter(zip(unpack_numbers(serials), unpack_strings(*blob), strict=True))
         for session, acknowledged, count in zip(
             unpack_numbers(ids), unpack_numbers(bounds), unpack_numbers(counts), strict=True
@@ -375,11 +370,7 @@ class Sessions(NoShallowCopy):
         self._retained_bytes -= sum(map(len, map(responses.pop, serials, repeat(b""))))
 
     def _expire(self) -> tuple[int, ...]:
-        """Drop the least recently used sessions as needed, and return their IDs.
-
-        Sessions are dropped until both the number of sessions and the number of retained bytes are
-        within their limits.
-        """
+        """Drop the least recently used sessions to meet both limits, and return their IDs."""
         expired = []
         while (
             len(self._records) > self._sessions_max
@@ -391,16 +382,11 @@ class Sessions(NoShallowCopy):
         return tuple(expired)
 
     def _drop(self, session: int) -> None:
-        """Remove a session."""
         record = self._records.pop(session)
         self._retained_bytes -= sum(map(len, record.responses.values()))
 
 
 def _unreported(execute: Execute) -> ValueError:
-    """Return the error for a command (`execute`) whose result the caller has not reported.
-
-    The caller reports a command's result by calling `Sessions.executed`.
-    """
     return ValueError(
         f"the result of command {execute.serial} of session {execute.session} has not been "
         "reported: call `executed` first"

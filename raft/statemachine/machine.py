@@ -1064,7 +1064,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         return evolve(config, forwarding=True) if is_needed else config
 
     def _clock(self, now: float) -> float:
-        """Advance `self.now` to `now`, but never backwards; return the resulting time."""
+        """Advance `self.now`, but never backwards."""
         if type(now) is not float or not self.now <= now <= TIME_MAX or now - self.now >= JUMP_MIN:
             now = later_time(self.now, now)
         self.now = now
@@ -1145,7 +1145,6 @@ class ReplicatedStateMachine(NoShallowCopy):
     # --- internals: events of Raft
 
     def _translate(self, event: Output) -> None:
-        """Handle one output of `Raft`, for example by queuing a query or failing a request."""
         match event:
             case ReadReady(read):
                 if self._monitor.comparison.is_open:
@@ -1183,11 +1182,6 @@ class ReplicatedStateMachine(NoShallowCopy):
         return type(task) is TakeSnapshot and task != self._snapshots.task
 
     def _on_applied(self, entries: Entries, results: Any, seconds: float, now: float) -> None:
-        """Handle the results of the `Apply` task for `entries`.
-
-        Complete the requests that waited for these entries. If a snapshot is due, queue a
-        `TakeSnapshot` task.
-        """
         tasks, snapshots, status = self._log_tasks, self._snapshots, None
         if type(results) is Results:
             results, status = results.values, results.status
