@@ -94,7 +94,7 @@ class Config:
             reconnection attempts.
         tombstone_timeout: How long a member that left stays in the member list.
         recent_intent_timeout: How long an intent (a message that announces a join or a leave) is
-            stored after it last arrived, if it refers to an unknown member.
+            stored if it refers to an unknown member. A push/pull that repeats it restarts the time.
         recent_intents_max: Maximum number of stored intents about unknown members; the oldest
             intents are evicted first.
         members_max: Maximum number of known members. At the limit, a new member replaces the member

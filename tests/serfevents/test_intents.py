@@ -205,16 +205,26 @@ def test_intents_about_unknown_members_are_forgotten_after_a_while() -> None:
     assert status(a, "b") is ALIVE
 
 
-def test_a_repeated_intent_about_an_unknown_member_is_kept_longer_but_not_passed_on() -> None:
+def test_a_repeated_intent_in_a_state_is_kept_longer() -> None:
     a = machine(recent_intent_timeout=20.0)
-    hears(a, leave("b", 5), now=1.0)
+    told = PushPull(ltime=6, status_ltimes={"b": 5}, left=("b",))
+    merges(a, told, now=1.0)
     wait(a, 20.0)
 
-    hears(a, leave("b", 5), now=20.0)
-    assert not only(wait(a, 40.0), Broadcast)
+    merges(a, told, now=20.0)
+    wait(a, 40.0)
     joins(a, "b", now=40.0)
 
     assert status(a, "b") is LEAVING
+
+
+def test_an_intent_about_an_unknown_member_that_a_state_has_told_is_not_passed_on() -> None:
+    a = machine()
+    merges(a, PushPull(ltime=7, status_ltimes={"b": 5}, left=("b",)))
+
+    hears(a, leave("b", 6))
+
+    assert not only(drain(a), Broadcast)
 
 
 def test_only_so_many_intents_about_unknown_members_are_kept() -> None:
