@@ -173,7 +173,7 @@ __all__ = [
     "parse_address",
 ]
 
-# Aliases for the import paths of version 0.1, such as `memberlist.codec`.
+# The modules of `memberlist.wire` can also be imported directly, as in `memberlist.codec`.
 _modules.update(
     (f"memberlist.{module.__name__.rpartition('.')[2]}", module)
     for module in (codec, dialect, lzw, messages, packet, security, streams)

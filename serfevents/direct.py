@@ -2,8 +2,8 @@
 
 Deviation: in Serf, every query advances the query clock. Only its recipients see a direct query, so
 their clocks would run ahead, and they would reject other members' queries as too old. Here direct
-queries share a Lamport time. The time must still advance, because Serf and Shoal 0.6 free the IDs
-of one Lamport time only together, and reject the last time that they saw after a restart. It
+queries share a Lamport time. The time must still advance, because a peer such as Serf frees the IDs
+of one Lamport time only together, and rejects the last time that it saw after a restart. The time
 advances slowly, and the progress is gossiped.
 """
 

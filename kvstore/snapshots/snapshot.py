@@ -328,8 +328,8 @@ class SnapshotReader(Generic[Restored]):
         """The `Store.digest` of the store from which the snapshot was taken.
 
         The value is None until the footer has been read. The value is also None if the snapshot has
-        no digest. For example, minor version 0 of the format has no digest, and Shoal 0.1 wrote no
-        digest in incremental snapshots.
+        no digest. For example, minor version 0 of the format has no digest, and an incremental
+        snapshot may omit it.
         """
         return self._digest
 

@@ -23,7 +23,7 @@ REPLACED_MAX: Final = 8
 VERSION_MAX: Final = 2**64 - 1
 
 _SUMMARY, _DIGEST, _REQUEST, _DELTAS, _FETCH, _PIECE = range(6)
-#: The one flag says that the sender answers a `Fetch`. Peers of 1.4 fetch only if it is set.
+#: The one flag says that the sender answers a `Fetch`. Some peers fetch only if it is set.
 _CAPABILITIES: Final = b"\x01"
 _DELETED: Final = 2**32 - 1  # in place of a value's length
 

@@ -649,4 +649,4 @@ def _refused(refusal: Refusal) -> ZookeeperError:
     return ZookeeperError(Code.CONNECTION_LOSS)
 
 
-Session = ZookeeperSession  # the name before version 0.4
+Session = ZookeeperSession  # an alias that programs may import
