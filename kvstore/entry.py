@@ -105,10 +105,7 @@ def make_entry(record: Record, expires: int | None = None) -> Entry:
 def make_lock_and_ttl(
     lock_count: int, lock_session: str, lock_revision: int, owner: str, ttl: int | None
 ) -> LockAndTtl | None:
-    """Pack a key's lock, owner and TTL fields into a `LockAndTtl` tuple.
-
-    Return None instead if all the fields have their default values.
-    """
+    """Pack a key's lock, owner and TTL fields; return None if all have their defaults."""
     lock_and_ttl = (lock_count, lock_session, lock_revision, owner, ttl)
     return None if lock_and_ttl == NO_LOCK_AND_TTL else lock_and_ttl
 
@@ -119,11 +116,7 @@ def ttl_of(record: Record | None) -> int | None:
 
 
 def unlocked(lock_and_ttl: LockAndTtl) -> LockAndTtl | None:
-    """Return a copy of a key's `LockAndTtl` tuple with the lock's session and revision cleared.
-
-    The lock count, the owner and the TTL are kept. If those three fields have their default values,
-    the result is None instead of a tuple.
-    """
+    """Return a copy of a key's `LockAndTtl` tuple with the lock's session and revision cleared."""
     count, _, _, owner, ttl = lock_and_ttl
     return make_lock_and_ttl(count, "", 0, owner, ttl)
 
@@ -138,9 +131,5 @@ def shared(record: Record | None) -> object:
 
 
 def all_shared(records: tuple[Record, ...]) -> object:
-    """Return the records with only the fields that are equal on all replicas.
-
-    Only one field is omitted: the number that this replica has assigned to the key's parent
-    directory. For example, the parent directory of the key "a/b" is "a/".
-    """
+    """Return the records with only the fields that are equal on all replicas; see `shared`."""
     return tuple(map(shared, records))

@@ -836,16 +836,9 @@ class Store(NoShallowCopy):
         self._limit_history(len(changes))
 
     def _check_own(self, command: Command, applied: int, clock: int) -> None:
-        """Raise TypeError if a command has a field of the wrong type.
+        """Raise TypeError if a command without a log index has a field of the wrong type.
 
-        This check is only for commands that were passed to `apply` without a log index.
-
-        Args:
-            command: The command.
-            applied: The store's applied index before the command, which is restored if this method
-                raises.
-            clock: The store's logical time before the command, which is restored if this method
-                raises.
+        In that case, the store returns to the index `applied` and the time `clock`.
         """
         state = self._state
         after = state.applied, state.clock
@@ -914,10 +907,7 @@ class Store(NoShallowCopy):
     def _read(
         self, read: Callable[[State, CommandT], ResultT | Refusal], command: CommandT
     ) -> ResultT:
-        """Return `read(state, command)`, bypassing access control.
-
-        If `read` returns a `Refusal`, raise the corresponding exception.
-        """
+        """Return `read(state, command)` without access control; raise if it is refused."""
         state = self._state
         if state.backlog is not None and self.delays(command):
             state.finish()

@@ -135,8 +135,6 @@ class CombinedRules:
     def find_range(self, start: str, end: str | None, level: int) -> Grant | None:
         """Return the rule that grants or denies access to the range of labels [`start`, `end`).
 
-        An `end` of None means no upper bound.
-
         If a rule applies to part of the range and grants a lower access level than `level`, return
         that rule. Otherwise, return the longest prefix rule that covers the whole range, or None.
         """

@@ -100,12 +100,7 @@ class Reader:
         self._is_json = self._at("{")
 
     def document(self) -> tuple[Item, ...]:
-        """Parse the whole document and return its items.
-
-        Raises:
-            RulesError: The text cannot be parsed, or is nested too deeply. The error has the
-                line and column.
-        """
+        """Parse the whole document and return its items."""
         items = self._object(1) if self._is_json else tuple(self._items(0, ""))
         if self._offset < len(self._text):
             raise self.error("text after its end")
@@ -146,10 +141,7 @@ class Reader:
             raise self.error(f"{mark!r} is missing")
 
     def _take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """Match `pattern` at the current offset; return the match, or None.
-
-        After a match, advance past the matched text and any whitespace or comments that follow.
-        """
+        """Match `pattern` at the current offset; skip the match and any blanks and comments."""
         match = pattern.match(self._text, self._offset)
         if match is not None:
             self._offset = match.end()
@@ -299,10 +291,7 @@ class Reader:
         return "".join(parts)
 
     def _end_of_braces(self, at: int) -> int:
-        """Return the offset after the end of a `${...}` expression whose content starts at `at`.
-
-        If the closing brace is missing, return the length of the text.
-        """
+        """Return the offset after the `${...}` whose content starts at `at`."""
         depth = 1
         for found in _BRACE.finditer(self._text, at):
             depth += {"{": 1, "}": -1}.get(found.group(), 0)

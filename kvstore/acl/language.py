@@ -102,10 +102,7 @@ def fields(value: Value) -> tuple[Item, ...] | None:
 
 
 def _rules(reader: Reader, items: tuple[Item, ...], *, legacy: bool) -> list[Rule]:
-    """Convert the top-level items of a parsed document to access control rules.
-
-    Raise `RulesError` if a rule is invalid or if there are more than `RULES_MAX` rules.
-    """
+    """Convert the top-level items of a parsed document to access control rules."""
     known = _LEGACY if legacy else _CURRENT
     rules: list[Rule] = []
     unset: dict[str, int] = {}  # An empty level removes its resource's rules before this position.

@@ -50,10 +50,8 @@ def unknown(_state: State, command: Unknown) -> Refusal:
 def rebase(state: State, _command: Rebase) -> RebaseOk | Refusal:
     """Adjust the clock offset so that logical time continues from its current value.
 
-    The store's logical time is the proposer's timestamp (`now` in `Store.apply`) plus the offset.
-    This command sets the offset to the current logical time minus the command's own timestamp. A
-    new leader proposes `Rebase` so that logical time does not jump, even if the new leader's clock
-    differs from the previous leader's clock.
+    A new leader proposes `Rebase` so that logical time does not jump, even if the new leader's
+    clock differs from the previous leader's clock.
     """
     if state.now is None:
         return Malformed("now", "is missing")
@@ -137,12 +135,7 @@ def drop_token(state: State, command: DropToken) -> Ok | Refusal:
 def _set(
     state: State, field: str, value: ValueT, wanted: type[ValueT], write: Callable[[ValueT], None]
 ) -> Ok | Refusal:
-    """Validate an ACL policy, role or token, and store it with `write(value)`.
-
-    Return a refusal if `value` has the wrong type or the client's token lacks permission. Also
-    return a refusal if `value` has a reserved name, refers to an unknown policy or role, or has
-    another token's secret (see `Acl.problem`).
-    """
+    """Validate an ACL policy, role or token, and store it with `write(value)`."""
     if type(value) is not wanted:
         return Malformed(field, f"must be a {wanted.__name__}")
     if (refusal := state.denied(f"set_{field}", "")) is not None:
@@ -156,10 +149,7 @@ def _set(
 def _drop(
     state: State, operation: str, field: str, name: str, drop: Callable[[str], bool]
 ) -> Ok | Refusal:
-    """Remove a policy, role or token, if there is one with this name.
-
-    The built-in management policy is never removed.
-    """
+    """Remove a policy, role or token, if there is one with this name."""
     refusal = first_refusal(text_fault(field, name, NAME_SIZE_MAX), state.denied(operation, ""))
     if refusal is None:
         drop(name)
@@ -170,14 +160,7 @@ def _drop(
 
 
 def _change_fault(old: Config, new: Config) -> Refusal | None:
-    """Return a refusal if the store may not change its configuration from `old` to `new`.
-
-    Return None if the change obeys both of these rules:
-
-    - `feature_level` must not decrease, and must not exceed `FEATURE_LEVEL`.
-    - Once `counted_from` is nonzero, that field must not change. The field selects how revisions
-      are numbered.
-    """
+    """Return a refusal if the store may not change its configuration from `old` to `new`."""
     if new.feature_level > FEATURE_LEVEL:
         return Unsupported("feature_level", f"this build has {FEATURE_LEVEL}")
     if new.feature_level < old.feature_level:

@@ -71,11 +71,8 @@ def within(result: Result, answer_max: int) -> Result:
     """Return `result`, or `AnswerTooLarge` if its estimated size exceeds `answer_max` bytes.
 
     The estimate (`answer_size`) is a lower bound, so an accepted result can be larger when encoded.
-
-    An oversized refusal (error result) is shortened rather than replaced by `AnswerTooLarge`,
-    because the client must learn that the command failed. A `TxnFailed` is truncated to its first
-    errors. Any other oversized refusal is replaced by the refusal `TooLarge`, which includes the
-    original refusal's error `code`.
+    An oversized refusal is shortened instead, because the client must learn that the command
+    failed.
     """
     if type(result) in _SIZED:
         fits = answer_size(result, answer_max) <= answer_max
@@ -103,11 +100,7 @@ def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, .
 
 
 def _short(refusal: Refusal, limit: int) -> Refusal:
-    """Return `refusal` if its encoding is certain to fit in `limit` bytes.
-
-    Otherwise, return a `TooLarge` error instead, whose description includes the original error code
-    (`refusal.code`).
-    """
+    """Return `refusal` if its encoding is certain to fit in `limit` bytes, or else `TooLarge`."""
     size = _MESSAGE_SIZE + _size_at_most(refusal)
     return refusal if size <= limit else TooLarge(f"refusal {refusal.code!r}", size, limit)
 

@@ -48,8 +48,6 @@ class Draft:
     """A transaction in progress, whose writes can still be rolled back.
 
     The writes modify the store's state directly, and the draft keeps the previous records.
-
-    The caller must finish the transaction by calling `commit` or `roll_back`.
     """
 
     __slots__ = ("_before", "_causes", "_forced", "_numbers", "_rearmed", "deletions", "state")
@@ -71,10 +69,7 @@ class Draft:
     def update(
         self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace a key's value, flags, lock and TTL, and return the new record.
-
-        `old` is the key's current record.
-        """
+        """Replace a key's value, flags, lock and TTL, and return the new record."""
         index = self.state.index
         # A key's version increases once per revision, regardless of the number of writes.
         version = old[VERSION] if old[MOD_REVISION] == index else old[VERSION] + 1
@@ -97,10 +92,7 @@ class Draft:
         return new
 
     def delete(self, old: Record, cause: int) -> None:
-        """Remove the key whose current record is `old`.
-
-        `cause` is the reason for the deletion, such as `Cause.COMMAND` or `Cause.TTL`.
-        """
+        """Remove the key whose current record is `old`."""
         key = old[KEY]
         self._before.setdefault(key, old)
         self._causes[key] = cause
@@ -146,11 +138,7 @@ class Draft:
         return self._rearmed.get(record[KEY]) or self.state.expires(record)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set the number that the next sequential key in `directory` gets; 0 removes the counter.
-
-        `directory` is a key prefix. A sequential key is a key whose name includes a number that the
-        store assigns.
-        """
+        """Set the number of the next sequential key in `directory`; 0 removes the counter."""
         sequences = self.state.sequences
         self._numbers.setdefault(directory, sequences.table.get(directory, 0))
         sequences.put(directory, number)
@@ -207,11 +195,7 @@ class Draft:
     def index_to_wait(self, index: int) -> int:
         """Return the index that the client should pass to its next blocking query after a read.
 
-        `index` is the revision of the last change to the key or directory that was read.
-
-        If the transaction has written any key, the result is the store's newest revision.
-        Otherwise, the result is `index`. An `index` of 0 is replaced by 1 once the store has a
-        revision, because Consul's API does not block on a query with index 0.
+        `index` is the revision of the last change to what was read; see `State.index_to_wait`.
         """
         return self.state.newest if self._before else self.state.index_to_wait(index)
 
@@ -324,11 +308,8 @@ class Draft:
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
         """Return whether the transaction left a key unchanged, so no change needs recording.
 
-        The result is always False for a key that was passed to `force`. The result is also always
-        False if the store numbers its revisions consecutively (`Config.counted_from` is set). Such
-        a store advances its revision only when a change is recorded. Without a recorded change, a
-        later command would reuse the revision number that this transaction's client has already
-        received.
+        With `Config.counted_from`, the revision advances only when a change is recorded. Without
+        one, a later command would reuse the revision that this transaction's client has received.
         """
         return not (self.state.counted_from or key in self._forced) and (
             before[CREATE_REVISION] == after[CREATE_REVISION]

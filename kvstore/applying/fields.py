@@ -73,12 +73,7 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
 
 
 def new_key_fault(key: object, config: Config) -> Refusal | None:
-    """Return a refusal unless a key with the name `key` may be created.
-
-    The key must be valid and have at most `config.key_size_max` bytes. A key that begins with NUL
-    is hidden from watches of the whole store. Such a key must contain the directory separator,
-    because those watches may check only the name of the key's directory.
-    """
+    """Return a refusal unless a key with the name `key` may be created."""
     fault = key_fault(key, config.key_size_max)
     if fault is None and str(key)[0] == HIDDEN and config.separator not in str(key):
         # Watches of the whole store recognise hidden keys by their directory.
@@ -138,10 +133,7 @@ def switch_fault(field: str, value: object) -> Refusal | None:
 
 
 def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -> Refusal | None:
-    """Return None if `texts` is a tuple of at most `items` strings, and otherwise a `Refusal`.
-
-    Each string must have at most `limit` bytes.
-    """
+    """Return None if `texts` is a tuple of at most `items` strings, and otherwise a `Refusal`."""
     if type(texts) is not tuple:
         return Malformed(field, f"must be a tuple, not {type(texts).__name__}")
     if len(texts) > items:
@@ -153,12 +145,9 @@ def texts_fault(field: str, texts: object, limit: int, items: int = ITEMS_MAX) -
 
 
 def selection(prefix: str | None, start: str | None, end: str | None) -> Bounds | Refusal:
-    """Return the key range that is selected either by `prefix` or by `start` and `end`.
+    """Return the key range that is selected by `prefix` or by `start` and `end`, or a refusal.
 
-    If the arguments are invalid, return a `Refusal` that describes the error.
-
-    The range is (first key, exclusive end), and an end of None means no upper bound. If `end` is
-    less than or equal to `start`, the range is valid and empty.
+    If `end` is less than or equal to `start`, the range is valid and empty.
     """
     if prefix is not None:
         if start is not None or end is not None:

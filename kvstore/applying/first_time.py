@@ -50,11 +50,8 @@ class FirstTime:
     def arrive(self, state: State, command: Command, now: int) -> None:
         """Handle the first command that has a timestamp (`now`), if the command has no log index.
 
-        A TTL that was set before this command counts from time 0, so a Unix timestamp would make
-        the TTL expire immediately. This method therefore restarts all TTLs from `now` (in
-        milliseconds), provided that `check` has warned about such a TTL and `now` is large enough
-        to be a Unix timestamp. No TTL is restarted if `command` is a `Rebase`, because `Rebase`
-        does not advance the store's clock.
+        A Unix timestamp would expire the earlier TTLs at once, so they restart. `Rebase` does not
+        advance the store's clock, and needs no restart.
         """
         if self._has_warned and now >= UNIX_TIME_MIN and type(command) is not Rebase:
             for deadlines in (state.deadlines, state.sessions.deadlines):

@@ -81,10 +81,7 @@ def index_error(index: object, applied_index: int) -> Exception:
 
 
 def time_error(now: object) -> Exception:
-    """Return the exception for an invalid `now` timestamp.
-
-    The exception is a `TypeError` if `now` is not an integer, and otherwise a `ValueError`.
-    """
+    """Return the exception for an invalid `now` timestamp."""
     if type(now) is not int:
         return TypeError(f"now must be an integer number of milliseconds, not {type(now).__name__}")
     return ValueError(f"now must be from 0 to 2**62, not {now}")
@@ -106,10 +103,7 @@ def _types(hint: Any) -> list[type]:
 
 
 def _fits(value: object, hint: Any) -> bool:
-    """Return whether `value`, an element of a command's tuple field, matches the type `hint`.
-
-    If the element is itself a tuple, the types of its items must match too.
-    """
+    """Return whether `value`, an element of a command's tuple field, matches the type `hint`."""
     if type(value) not in _types(hint):
         return False
     kinds = get_args(hint)

@@ -166,10 +166,7 @@ def delete(writer: Writer, command: Delete) -> DeleteOk | Refusal:
 
 
 def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
-    """Delete the keys that have the command's prefix or lie in the command's key range.
-
-    If `command.limit` is set, at most that many keys are deleted.
-    """
+    """Delete the keys that have the command's prefix or lie in the command's key range."""
     state = writer.state
     bounds = selection(command.prefix, command.start, command.end)
     if isinstance(bounds, Refusal):
@@ -330,12 +327,7 @@ def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refu
 def _rebound(
     state: State, lock_and_ttl: LockAndTtl | None, owner: str | Keep | None, ttl: int | Keep | None
 ) -> LockAndTtl | Refusal | None:
-    """Return a copy of `lock_and_ttl` in which the key's owner session and TTL are replaced.
-
-    `ttl` is in milliseconds. For `owner` and `ttl`, `KEEP` leaves the current value and None
-    removes it. The result is None if every field then has its default value. Return a refusal if
-    `ttl` is invalid or `owner` is not a live session.
-    """
+    """Return `lock_and_ttl` with another owner and TTL, or a refusal; `KEEP` changes nothing."""
     count, holder, since, old_owner, old_ttl = lock_and_ttl or NO_LOCK_AND_TTL
     if owner is KEEP:
         owner = old_owner
@@ -356,10 +348,7 @@ def _rebound(
 def _content(
     state: State, old: Record | None, value: bytes | Keep, flags: int | Keep
 ) -> tuple[bytes, int] | Refusal:
-    """Return the value and flags that a key has after `Lock` or `Unlock`.
-
-    Return a `Refusal` instead if the new value or the new flags are invalid.
-    """
+    """Return the value and flags that a key has after `Lock` or `Unlock`."""
     if value is KEEP:
         value = b"" if old is None else old[VALUE]
     elif (refusal := value_fault(value, state.config)) is not None:
@@ -393,12 +382,7 @@ def _keep_fault(command: Create) -> Refusal | None:
 def _next_name(state: State, command: Create) -> tuple[str, int] | Refusal:
     """Return the full key for a sequential `Create` command, and the number appended to the key.
 
-    If `command.sequence` is "counter", the search starts at the counter's next number, and skips
-    numbers whose keys already exist. If the key for the counter's next number already exists, the
-    client needs permission to create that key. Without the permission, return a refusal, so that
-    the client cannot start a long search or learn which keys exist.
-
-    Complexity: O(skipped numbers).
+    Complexity: O(numbers that are skipped because their keys exist).
     """
     if command.sequence == "revision":
         return f"{command.key}{state.index:020d}", state.index

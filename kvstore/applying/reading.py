@@ -127,11 +127,7 @@ def count(writer: Writer, command: Count) -> CountOk | Refusal:
 
 
 def keys(writer: Writer, command: Keys) -> KeysOk | Refusal:
-    """List the keys with a prefix, like a directory listing.
-
-    Each key is truncated after the first separator that follows the prefix, and duplicates are
-    omitted.
-    """
+    """List the keys with a prefix, like a directory listing."""
     source = _open(writer, command)
     if isinstance(source, Refusal):
         return source
@@ -206,10 +202,7 @@ class _Source:
     def between(
         self, low: str, high: str | None, limit: int | None = None, *, reverse: bool = False
     ) -> list[Record]:
-        """Return the records of the keys in [`low`, `high`), in key order or reverse key order.
-
-        At most `limit` records are returned. For `high` and `limit`, None means no bound.
-        """
+        """Return the records of the keys in [`low`, `high`), in key order or reverse key order."""
         if high == low + VISIBLE and low and self.readable is None:
             # This range covers a single key, as in most reads by etcd's clients. It cannot contain
             # another key, because a key has no NUL after its first character.
@@ -233,10 +226,7 @@ def revision_fault(state: State, revision: int) -> Refusal | None:
 
 
 def _open(writer: Writer, command: Range | Count | Keys) -> _Source | Refusal:
-    """Validate a read command; return a refusal, or a `_Source` with the selected keys.
-
-    The `_Source` filters out the keys that the client has no permission to read.
-    """
+    """Validate a read command; return a refusal, or a `_Source` with the selected keys."""
     allowed = _allowed(writer.state, command)
     if isinstance(allowed, Refusal):
         return allowed
@@ -250,10 +240,7 @@ def refusal_of(state: State, command: Range | Count | Keys) -> Refusal | None:
 
 
 def _allowed(state: State, command: Range | Count | Keys) -> tuple[Bounds, Filter] | Refusal:
-    """Validate a read command; return (key range, authorizer), or a refusal.
-
-    The authorizer filters out unreadable keys, and is None if the client may read the whole range.
-    """
+    """Validate a read command; return (key range, authorizer), or a refusal."""
     bounds: Bounds | Refusal
     if isinstance(command, Keys):
         fault = _names_fault(command)
@@ -320,12 +307,10 @@ def _since_fault(state: State, command: Range) -> Refusal | None:
 
 
 def _readable(state: State, bounds: Bounds) -> Filter | Refusal:
-    """Check the client's permission to read the key range `bounds`.
+    """Return the authorizer that filters a read of `bounds`, None if all is readable, or a refusal.
 
-    Return None if the client may read every key, and a `Refusal` if the whole read is denied.
-    Otherwise, return the client's ACL authorizer, which must then be used to filter out the keys
-    that the client may not read. The authorizer applies only to ordinary keys: a read that selects
-    hidden keys is denied unless the client may read all hidden keys.
+    The authorizer applies only to ordinary keys: a read that selects hidden keys is denied unless
+    the client may read all hidden keys.
     """
     low, high = bounds
     authorizer = state.acl.authorizer(state.actor, state.clock)
@@ -413,11 +398,7 @@ def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
 
 
 def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, int], ...]:
-    """Return (key, deletion revision) for the keys that were deleted after revision `since`.
-
-    A key is included only if it is in the requested range (`source.bounds`) and the client has
-    permission to read it.
-    """
+    """Return (key, deletion revision) for the keys that were deleted after revision `since`."""
     found = writer.deleted_between(*source.bounds, since)
     if source.readable is not None:
         allowed = set(source.readable.filter_keys(key for key, _ in found))
@@ -436,9 +417,6 @@ def _fold(
     limit: int | None,
 ) -> list[str]:
     """Return the first `limit` names (all if None) of a directory-style listing of a key range.
-
-    A name is a key, truncated after the first `separator` that follows `prefix`. Keys with the same
-    truncated name form a group, which is listed once.
 
     A large group is not read in full: the search continues at the first key after the group.
 
@@ -476,11 +454,9 @@ def _name(key: str, prefix: str, separator: str) -> str:
 
 
 def _behind_name(after: str, prefix: str, separator: str) -> str | None:
-    """Return the key at which a `Keys` listing resumes after the string `after`.
+    """Return the key at which a `Keys` listing resumes after `after`, or None if none can follow.
 
     If `after` is in a subdirectory of `prefix`, the listing skips the rest of that subdirectory.
-    For example, with the prefix "a/" and the separator "/", "a/b/c" is in the subdirectory "a/b/".
-    The result is None if no key can follow.
     """
     if after.startswith(prefix):
         after = _name(after, prefix, separator)
@@ -488,12 +464,7 @@ def _behind_name(after: str, prefix: str, separator: str) -> str | None:
 
 
 def _beyond(name: str, prefix: str, separator: str) -> str | None:
-    """Return the key at which a `Keys` listing continues after it has listed `name`.
-
-    The result is normally the smallest string that sorts after `name`; an empty `name` is returned
-    unchanged. If `name` is a subdirectory of `prefix`, such as "a/b/" in "a/", the result sorts
-    after every key in that subdirectory. The result is None if no key can follow.
-    """
+    """Return the first key after `name`, or after all below it if it is a subdirectory, or None."""
     if separator and name.endswith(separator) and len(name) >= len(prefix) + len(separator):
         return prefix_end(name)
     return name + "\0" if name else name

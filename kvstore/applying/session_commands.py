@@ -102,10 +102,7 @@ def close_session(state: State, command: SessionClose) -> CloseOk | Refusal:
 
 
 def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
-    """End each session that is bound to at least one of the resources in `command.bindings`.
-
-    A binding is a string that names a resource, such as "node:web-1".
-    """
+    """End each session that is bound to at least one of the resources in `command.bindings`."""
     refusal = texts_fault("bindings", command.bindings, NAME_SIZE_MAX)
     if refusal is not None or (refusal := state.denied("invalidate", "")) is not None:
         return refusal
@@ -113,10 +110,7 @@ def invalidate(state: State, command: Invalidate) -> CloseOk | Refusal:
 
 
 def tick(state: State, command: Tick) -> TickOk | Refusal:
-    """Expire the sessions and keys whose deadlines have passed.
-
-    `command.limit` limits how many sessions and keys expire in one call; see `Tick`.
-    """
+    """Expire the sessions and keys whose deadlines have passed."""
     if (refusal := number_fault("limit", command.limit, 1)) is not None:
         return refusal
     sessions, now, left = state.sessions, state.clock, command.limit
@@ -239,9 +233,6 @@ def _start_delays(state: State, delays: dict[str, int]) -> None:
 def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) -> bool | None:
     """Unlock or delete one of the keys of a session that is ending.
 
-    The key is deleted if the session owns it (an ephemeral key), or if the session's `on_end` is
-    "delete".
-
     Return True if the key's lock was released, False if the key was deleted, and None if the key is
     absent. If the session held the lock and has a lock delay, set `delays[key]` to that delay.
     """
@@ -261,10 +252,7 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
 
 
 def _arm(state: State, session: Session) -> int | None:
-    """Restart a session's TTL, and return the expiry time in milliseconds.
-
-    Return None if the session has no TTL.
-    """
+    """Restart a session's TTL; return the expiry time in milliseconds, or None without a TTL."""
     if session.ttl is None:
         return None
     span = session.ttl * state.config.session_grace

@@ -112,7 +112,6 @@ class _Run:
 
     Attributes:
         draft: The transaction's uncommitted writes, which can still be rolled back.
-        errors: The errors of the checks and operations that have been refused so far.
         room: The number of bytes by which the result can still grow before it exceeds the size
             limit (`answer_max`). If `room` becomes negative, a successful result is replaced by
             `AnswerTooLarge`.
@@ -128,8 +127,6 @@ class _Run:
 
     def plan(self, command: Txn, path: Path) -> _Plan:
         """Evaluate the conditions (`when`) of a transaction, and choose the branch to run.
-
-        The nested transactions in that branch are planned in the same way.
 
         Return the name of the chosen branch ("then" or "otherwise") and a list of the branch's
         operations. In that list, each nested transaction is replaced by its own (name, operations)
@@ -230,12 +227,8 @@ def _shape_fault(state: State, command: Txn) -> Refusal:
 def _room_left(command: Txn, room: int, levels: int) -> int:
     """Return `room` minus the number of operations and checks in `command`.
 
-    `room` is the number of operations and checks that are still allowed. The result is -1 if the
-    transaction is malformed, has more than `room` operations and checks, or is nested more than
-    `levels` deep.
-
-    This function is fast because it does not record which operation is invalid. After a result of
-    -1, call `_shape_fault` to find the cause.
+    The result is -1 if the transaction is malformed, too large or more than `levels` deep. For
+    speed, this function does not record the cause; `_shape_fault` finds it.
     """
     when, then, otherwise = command.when, command.then, command.otherwise
     if not (
@@ -261,12 +254,7 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
 
 
 def _look_into(path: Path, command: Txn, errors: list[TxnError]) -> Iterator[tuple[Path, Txn]]:
-    """Yield the transactions that are nested directly in `command`, each with its path.
-
-    A path is a position within the outermost transaction, such as `("then", 2)`. Append a
-    `TxnError` to `errors` for each item of `when` that is not a `Check`, and for each item of a
-    branch that is not allowed in a transaction.
-    """
+    """Yield (path, transaction) for those directly in `command`; add faults to `errors`."""
     for place, condition in enumerate(command.when):
         if type(condition) is not Check:
             errors.append(TxnError((*path, "when", place), _NO_CHECK))

@@ -101,11 +101,7 @@ CONFIG_FORM: Final = Form(_config, _CONFIG_FIELDS)
 
 
 def pair_list(name: str, types: tuple[type, type], default: object = ()) -> Field:
-    """Return the `Field` that encodes and decodes a tuple of pairs.
-
-    `types` gives the types of a pair's two items. For example, `(str, int)` describes pairs such as
-    `("a", 1)`. If the second type is `int`, None is also accepted as the second item.
-    """
+    """Return the `Field` that encodes and decodes a tuple of pairs."""
     first, second = types
 
     def fit(pairs: tuple[object, ...]) -> bool:

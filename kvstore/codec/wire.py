@@ -50,7 +50,6 @@ class Field:
     """The name, types, default and conversions of one field in an encoded array (see `Form`).
 
     Attributes:
-        name: The name of the attribute that holds the field's value.
         types: The Python types that the value may have before encoding. Subclasses are
             not accepted, so a `bool` does not count as an `int`.
         default: The value to use if the encoded array omits the field, or `REQUIRED` if the field
@@ -173,12 +172,7 @@ class Form(Generic[Value]):
         return fields
 
     def read(self, fields: tuple[Any, ...], depth: int = 0) -> Value:
-        """Build a value from its decoded fields.
-
-        Raises:
-            DecodeError: The number, types or values of the fields are invalid for the class that
-                this `Form` encodes.
-        """
+        """Build a value from its decoded fields."""
         shape = (*map(type, fields),)
         try:
             conversions, left_out = self._readable[shape]
@@ -197,8 +191,6 @@ class Form(Generic[Value]):
 
     def read_any(self, fields: object, depth: int = 0) -> Value:
         """Build the object that this `Form` describes from `fields`, a decoded msgpack value.
-
-        Unlike `read`, this method first checks that `fields` is an array (a tuple).
 
         Raises:
             DecodeError: `fields` is not an array, or the number, types or values of its elements
@@ -285,10 +277,7 @@ def form_list(name: str, form: Form[Any], default: object = REQUIRED) -> Field:
 
 
 def form_field(name: str, form: Form[Any], value_type: type, default: object = REQUIRED) -> Field:
-    """Return a `Field` whose value is encoded by `form.write` and decoded by `form.read`.
-
-    If the field has a default, the field's value may also be None.
-    """
+    """Return a `Field` whose value is encoded by `form.write` and decoded by `form.read`."""
     none = () if default is REQUIRED else (NoneType,)
     return Field(name, (value_type, *none), default, form.write, form.read, (tuple, *none))
 
@@ -311,10 +300,7 @@ def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
 
 
 def by_class(forms: Mapping[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
-    """Invert a mapping `{kind number: form}` to `{class: (kind number, form)}`.
-
-    A `Form` describes how one class is encoded.
-    """
+    """Invert a mapping `{kind number: form}` to `{class: (kind number, form)}`."""
     return {form.build: (kind, form) for kind, form in forms.items()}
 
 
@@ -322,12 +308,6 @@ def write_nested(
     values: tuple[object, ...], depth: int, forms: dict[object, tuple[int, Form[Any]]], what: str
 ) -> bytes:
     """Encode a list of values, each as an array of its kind number (type tag) and its fields.
-
-    Args:
-        values: The values.
-        depth: The current nesting depth.
-        forms: A mapping from each class to its kind number and the `Form` that encodes its fields.
-        what: The name for one list element in error messages, such as "operation".
 
     Raises:
         TypeError: A value's class is not in `forms`, or a field has the wrong type. Trailing fields
@@ -350,12 +330,6 @@ def write_nested(
 
 def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str) -> list[Any]:
     """Decode a list of values, each encoded as its kind number (type tag) and its fields.
-
-    Args:
-        data: The encoded list.
-        depth: The current nesting depth.
-        forms: For each kind number, the `Form` that decodes the fields of that kind of value.
-        what: The name for one list element in error messages, such as "operation".
 
     Raises:
         DecodeError: The list cannot be decoded. The reason is `malformed`, `unsupported`,

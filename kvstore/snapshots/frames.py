@@ -55,9 +55,6 @@ class FrameWriter:
         compress: Whether to compress payloads. A payload stays uncompressed if compression would
             not make it smaller, or if the compression ratio would exceed `RATIO_MAX`. With
             compression, the output also depends on the version of zlib.
-
-    Attributes:
-        size: Bytes written so far.
     """
 
     def __init__(self, *, compress: bool = False) -> None:
@@ -84,11 +81,7 @@ class FrameWriter:
         )
 
     def end(self, payload: bytes = b"") -> bytes:
-        """Return the footer frame, which ends the stream and contains the stream's SHA-256 hash.
-
-        Args:
-            payload: A small amount of data to store in the footer after the hash.
-        """
+        """Return the footer frame, which ends the stream and contains the stream's SHA-256 hash."""
         return self._frame(FOOTER, 0, self._hash.digest() + payload)
 
     def _frame(self, tag: int, flags: int, payload: bytes | memoryview) -> bytes:
@@ -148,12 +141,7 @@ class FrameReader:
             raise
 
     def finish(self) -> None:
-        """Check that the stream is complete.
-
-        Raises:
-            DecodeError: The footer is missing; the error's `reason` is `truncated`. If an earlier
-                call to `feed` failed, that call's error is raised again instead.
-        """
+        """Check that the stream is complete."""
         if self._failed is not None:
             raise self._failed
         if not self.ended:
@@ -198,10 +186,7 @@ class FrameReader:
         return end if end <= len(self._buffer) else None
 
     def _frame(self, frame: bytes) -> Frame | None:
-        """Verify one frame, and return (tag, whole payload) if the frame completes a payload.
-
-        Return None if the payload continues in the next frame.
-        """
+        """Verify one frame; return (tag, whole payload), or None if the payload continues."""
         tag, flags, _ = _HEAD.unpack_from(frame)
         payload = frame[_HEAD.size : -_CHECKSUM.size]
         self._checksum = zlib.crc32(memoryview(frame)[: -_CHECKSUM.size], self._checksum)

@@ -48,8 +48,6 @@ class Entries:
         first: The sequence number of the first change with a revision greater than `floor`.
 
     Attributes:
-        records: The records, by key.
-        keys: The keys, in order.
         bound: The records that have a lock, a nonzero lock count, an owner or a TTL.
         fresh: The keys that were last changed after the revision `floor`. The export's "changes"
             section must contain the last change of each of these keys.
@@ -74,11 +72,7 @@ class Entries:
         self.newest: dict[int, int] = {}
 
     def add(self, rows: list[Any]) -> None:
-        """Validate and import rows of a snapshot's "entries" section, which must be in key order.
-
-        Raises:
-            ImportRefused: A row is malformed or out of order.
-        """
+        """Validate and import rows of the "entries" section, which must be in key order."""
         for start in range(0, len(rows), _ROWS_MAX):
             self._add(rows[start : start + _ROWS_MAX])
 
@@ -145,12 +139,7 @@ class Entries:
             raise ImportRefused("a field of an entry is out of range")
 
     def _numbers(self, keys: list[str], modified: list[int]) -> list[int]:
-        """Return, for each key, the integer ID that `Directories` assigns to the key's directory.
-
-        For example, the directory of the key `web/a` is `web/`. `modified` contains the
-        `mod_revision` of each key. This method records the highest `mod_revision` of each directory
-        in `self.newest`.
-        """
+        """Return the directory number of each key, and record its revision in `self.newest`."""
         separator, newest = self._directories.separator, self.newest
         numbers: list[int] = []
         begin, size = 0, len(keys)
@@ -167,12 +156,7 @@ class Entries:
         return numbers
 
     def _end_of_run(self, keys: list[str], begin: int, directory: str) -> int:
-        """Return the index of the first key after `begin` that is not directly in `directory`.
-
-        `directory` is a key prefix. For example, "a/b" is directly in "a/", but "a/b/c" is not.
-
-        The result is `len(keys)` if all remaining keys are directly in `directory`.
-        """
+        """Return the index of the first key after `begin` that is not directly in `directory`."""
         separator, length = self._directories.separator, len(directory)
         end = begin + 1
         far = begin + _RUN

@@ -70,13 +70,7 @@ def read_header(header: Mapping[str, Scalar]) -> tuple[dict[str, int], Config]:
 def read_record(row: Any, number: Callable[[str], int], revision_max: int, end: int) -> Record:
     """Validate a row of a snapshot's "entries" section, and convert the row to a `Record`.
 
-    Args:
-        row: The row.
-        number: A function that maps a key to the numeric ID of the key's directory (such as `a/b/`
-            for the key `a/b/c`); see `Directories.number`.
-        revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store. Changes are numbered from 0, so
-            every change's sequence number must be less than `end`.
+    `number` is `Directories.number`. `Entries` describes the other arguments.
     """
     if type(row) is not tuple or len(row) != 8:
         raise ImportRefused("an entry is not a tuple of eight")
@@ -138,15 +132,8 @@ def read_change(  # noqa: C901 (numbers are checked inline, because the history 
 ) -> ChangeRow:
     """Validate a row of a snapshot's "changes" section, and convert the row to a `ChangeRow`.
 
-    Args:
-        row: The row.
-        number: A function that maps a key to the integer ID of the key's directory; see
-            `Directories.number`.
-        revision_max: The revision of the store's last change.
-        end: The total number of changes ever made to the store. Changes are numbered from 0, so
-            every change's sequence number must be less than `end`.
-        records: The imported records by key. If the change's new record equals one of these
-            records, the change shares that record object instead of holding a copy.
+    The arguments are those of `read_record`. If the change's new record equals one of `records`,
+    the change shares that object instead of holding a copy.
     """
     if type(row) is not tuple or len(row) != 6:
         raise ImportRefused("a change is not a tuple of six")

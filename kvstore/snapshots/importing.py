@@ -181,11 +181,7 @@ def _weighing(tree: Tree, prefixes: list[str]) -> Steps[list[tuple[int, int]]]:
 
 
 class _Import(ABC):
-    """The common part of full and incremental imports.
-
-    Args:
-        header: The snapshot's header; see `View.header`.
-    """
+    """The common part of full and incremental imports."""
 
     # The tree that is built or updated, and the function that returns the number of a key's
     # directory.
@@ -244,13 +240,7 @@ class _Import(ABC):
             self._least = revision
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Validate and import rows from one section of a snapshot, such as "sessions".
-
-        The caller must pass the sections in the order of `SECTIONS`.
-
-        Raises:
-            ImportRefused: The rows cannot be imported, for example because a row is malformed.
-        """
+        """Validate and import rows of one section, in the order of `SECTIONS`."""
         self._check_unfinished()
         place = SECTIONS.get(section, -1)
         if place < self._section:
@@ -302,12 +292,7 @@ class Importer(_Import):
         history.schedule_trim()
 
     def finish(self) -> State:
-        """Check that all imported rows are consistent, and return the new `State`.
-
-        Raises:
-            ImportRefused: Rows are missing or contradict each other, or `finish` was already
-                called.
-        """
+        """Check that all imported rows are consistent, and return the new `State`."""
         return complete(self.finishing())
 
     def finishing(self) -> Steps[State]:
@@ -396,10 +381,6 @@ class Continuation(_Import):
             `finish` raises, the state is unchanged.
         entries: A cached hash of the key-value entries in `base`. `finish` uses this hash to verify
             the updated state's digest (`Store.digest`). If None, all entries are hashed again.
-
-    Raises:
-        ImportRefused: `header` is not a valid `View.header`, or the export cannot be applied to
-            `base`.
     """
 
     def __init__(
@@ -430,13 +411,7 @@ class Continuation(_Import):
         self._least = since + 1
 
     def add(self, section: str, rows: list[Any]) -> None:
-        """Validate and import rows from one section of an export.
-
-        The caller must pass the sections in the order of `SECTIONS`.
-
-        Raises:
-            ImportRefused: The rows cannot be imported, for example because a row is malformed.
-        """
+        """Validate and import rows of one section, in the order of `SECTIONS`."""
         super().add(section, rows)
         if section not in LEFT_OUT:
             self._hash += rows_hash(section, rows)
@@ -444,13 +419,7 @@ class Continuation(_Import):
     def finish(self, digest: int | None = None) -> State:
         """Apply the imported changes to the state passed as `base`, and return that state.
 
-        Args:
-            digest: The digest (see `Store.digest`) that the updated state must have, or None to
-                skip that check.
-
-        Raises:
-            ImportRefused: The export cannot be applied, for example because rows are missing, the
-                rows contradict the base state, or the digest does not match.
+        The updated state must have the `Store.digest` `digest`, unless that is None.
         """
         self._check_unfinished()
         self._is_finished = True

@@ -79,11 +79,7 @@ def _known(rows: list[Any], width: int) -> list[Any]:
 
 
 def _truncate_entries(rows: list[Any]) -> None:
-    """Drop unknown trailing fields from the key records in a snapshot's "changes" section.
-
-    Each item of `rows` describes one change to a key, and may contain the key's new record and
-    previous record. The list `rows` is modified in place.
-    """
+    """Drop unknown trailing fields from the key records in a snapshot's "changes" section."""
     row_width, width = _WIDTHS["changes"], _WIDTHS["entries"]
     for at, row in enumerate(rows):
         if type(row) is not tuple or len(row) != row_width:

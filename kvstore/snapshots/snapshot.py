@@ -97,12 +97,7 @@ class Source(Protocol):
         """The (name, value) pairs to write in the snapshot's header frame."""
 
     def batches(self, since: int | None = None) -> Iterable[Batch]:
-        """Yield pairs of a section name and a batch of its rows, in the order of `SECTIONS`.
-
-        Args:
-            since: For an incremental export, the last log index that the receiving store has
-                applied; only later changes are exported. None requests a full export.
-        """
+        """Yield pairs of a section name and a batch of its rows; see `View.batches`."""
 
     def close(self) -> None:
         """Close this view of the store, so that the history kept for the view can be freed."""
@@ -115,13 +110,7 @@ class Sink(Protocol[Restored_co]):
         """Import rows of a snapshot section. Raise `ImportRefused` if a row is malformed."""
 
     def finish(self, digest: int | None) -> Restored_co:
-        """Return the store that was built from the snapshot rows passed to `add`.
-
-        Raise `ImportRefused` if the rows are inconsistent.
-
-        Args:
-            digest: The digest that the store must have, or None to skip that check.
-        """
+        """Return the store, after checking `digest` if given; or raise `ImportRefused`."""
 
 
 # --- writing

@@ -34,18 +34,12 @@ LEFT_OUT: Final = frozenset({"directories", "changes"})
 
 
 def row_hash(section: str, row: object) -> int:
-    """Return the hash of one row of the state, such as a session, in the section `section`.
-
-    The row must be serialisable with msgpack.
-    """
+    """Return the hash of one row of the state, such as a session, in the section `section`."""
     return int.from_bytes(blake2b(msgpack.Packer().pack((section, row)), digest_size=8).digest())
 
 
 def rows_hash(section: str, rows: Iterable[Any]) -> int:
-    """Return the sum of the rows' hashes.
-
-    An ACL policy, role or token is hashed as the tuple of its fields.
-    """
+    """Return the sum of the rows' hashes."""
     return packed_rows_hash(section, map(msgpack.Packer().pack, map(_plain, rows)))
 
 
@@ -106,10 +100,7 @@ class EntriesDigest:
 
     @property
     def is_tracking(self) -> bool:
-        """Whether the sum of the entries' hashes has been computed.
-
-        If true, later calls of `value` hash only the changed entries instead of every entry.
-        """
+        """Whether the sum of the entries' hashes has been computed."""
         return self._known is not None
 
     def start(self, value: int, sequence: int) -> None:

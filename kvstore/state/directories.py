@@ -65,7 +65,6 @@ class Directories:
     `names`, `revisions` and `parents`.
 
     Attributes:
-        separator: The character that ends a directory's name.
         names: The name of each directory by its number.
         reused: A counter that increases each time a new directory reuses the number of a removed
             directory.
@@ -94,11 +93,7 @@ class Directories:
         return len(self._numbers)
 
     def index(self, name: str) -> int | None:
-        """Return the revision of the last change to any key under the directory `name`.
-
-        A directory is a key prefix that ends with the separator, such as `jobs/`. Return None if
-        the directory is unknown.
-        """
+        """Return the revision of the last change under the directory `name`, or None if unknown."""
         number = self._numbers.get(name)
         return None if number is None else self.revisions[number]
 
@@ -179,11 +174,7 @@ class Directories:
     def release(self, name: str, floor: int) -> bool:
         """Remove a directory unless it has subdirectories or changed after the revision `floor`.
 
-        A directory is a key prefix such as `a/b/`. The caller must ensure that the directory
-        contains no keys.
-
-        Returns:
-            Whether the directory was removed. If so, the parent directory may now be removable too.
+        Return whether it was removed. The caller must ensure that the directory contains no keys.
         """
         number = self._numbers.get(name)
         if number is None or self._children[number] or self.revisions[number] > floor:
@@ -196,15 +187,10 @@ class Directories:
         return True
 
     def fits(self, changes: Iterable[tuple[int, int]]) -> bool:
-        """Return whether the stored directories and their revisions are consistent with `changes`.
+        """Return whether the directories match `changes`, which are (number, revision) pairs.
 
-        Two conditions must hold. First, each stored directory must have at least one change in
-        `changes`, either in the directory itself or in a subdirectory. Second, a directory's
-        revision must be at least the revision of each change in the directory, and at least the
-        revision of each subdirectory.
-
-        Args:
-            changes: Pairs of a directory number and the revision of a change in that directory.
+        Each directory must have a change in or below it, and its revision must be at least that of
+        its changes and subdirectories.
         """
         revisions, parents = self.revisions, self.parents
         used = set()
@@ -226,11 +212,9 @@ class Directories:
     # --- views
 
     def save(self, number: int) -> None:
-        """Copy the current revisions of a directory and its ancestors into each open `View`.
+        """Copy the revisions of a directory and its ancestors into each open `View`.
 
-        A `View` is a point-in-time view of the store. `number` identifies the directory. Call
-        this method before the revisions change. A copy that a view already holds is not
-        overwritten.
+        Call this method before the revisions change.
         """
         while number >= 0:
             for saved in self.saved.copy():
@@ -238,22 +222,13 @@ class Directories:
             number = self.parents[number]
 
     def freeze(self) -> Saved:
-        """Open a point-in-time view of the revisions of all directories.
-
-        A directory is a key prefix such as "a/b/". A directory's revision is the revision of the
-        last change to a key with that prefix. The view is copy-on-write, so this method takes O(1)
-        time. Pass the result to `index_in` to read the view, and to `thaw` to close the view.
-        """
+        """Open a copy-on-write view of the directories' revisions; see `index_in` and `thaw`."""
         saved = Saved()
         self.saved.append(saved)
         return saved
 
     def thaw(self, saved: Saved) -> None:
-        """Close a copy-on-write view that `freeze` returned.
-
-        While a view is open, a change below a directory (a key prefix) first saves the directory's
-        old revision in the view. This call stops that copying.
-        """
+        """Close a copy-on-write view that `freeze` returned."""
         self.saved.remove(saved)
 
     def index_in(self, saved: Saved, name: str) -> int:
@@ -268,10 +243,7 @@ class Directories:
     # --- internals
 
     def _make(self, name: str) -> int:
-        """Add the directory `name`, such as "a/b/", and its missing ancestors.
-
-        Return the directory number that is assigned to `name`.
-        """
+        """Add the directory `name` and its missing ancestors; return its number."""
         above = name[: name.rfind(self.separator, 0, -1) + 1]
         parent = self._numbers.get(above) if above else NO_DIRECTORY
         return self._add(name, self._make(above) if parent is None else parent)

@@ -146,22 +146,15 @@ class History:
         return cast("list[Change]", self.changes[start - self.base : end - self.base])
 
     def first_after(self, revision: int) -> int:
-        """Return the sequence number of the first change that is newer than `revision`.
+        """Return the sequence number of the first change in memory that is newer than `revision`.
 
-        Only the changes that the history still holds in memory are searched. If there is no such
-        change, return the sequence number that the next change will have.
-
-        Complexity: O(log n).
+        If there is none, return the sequence number of the next change. Complexity: O(log n).
         """
         low = self.freed - self.base
         return self.base + bisect_right(self.changes, revision, lo=low, key=_revision)
 
     def past(self, record: Record | None, link: int, revision: int) -> Record | None:
-        """Return a key's record at `revision`, or None if the key did not exist at that revision.
-
-        `record` is the key's current record, or None if the key does not exist now. `link`
-        identifies the key's last deletion; see `trace`.
-        """
+        """Return a key's record at `revision`, or None if it was absent; see `trace`."""
         return self.trace(record, link, revision)[0]
 
     def trace(self, record: Record | None, link: int, revision: int) -> tuple[Record | None, int]:
@@ -275,12 +268,9 @@ class History:
         return size - _size_of(self.between(first, start) + self.between(end, last))
 
     def mark(self, clock: int) -> None:
-        """Discard the changes that are older than the history's age limit.
+        """Discard the changes that have exceeded the age limit at the logical time `clock`.
 
-        `clock` is the current time on the store's logical clock. To track the age of changes, this
-        method periodically records that time together with the next change's sequence number. The
-        ages are therefore approximate, and a change may be kept a little longer than the limit. The
-        method does nothing if there is no age limit.
+        The ages come from periodic marks, so a change may be kept a little longer than the limit.
         """
         if self._age is None:
             return
@@ -311,10 +301,7 @@ class History:
         return pin
 
     def unpin(self, pin: int) -> None:
-        """Undo an earlier `pin()` call, so that the changes that it retained can be freed.
-
-        The argument `pin` is the value that the call returned.
-        """
+        """Undo an earlier `pin()` call, so that the changes that it retained can be freed."""
         self.pins.remove(pin)
         if self.freed < self.free_to:
             self.trim_at = 0  # An early trim changes no result, but a late one would.
@@ -336,11 +323,7 @@ class History:
         return cast("list[Change]", freed)
 
     def schedule_trim(self) -> None:
-        """Compute when old changes must next be discarded, and store the result in `trim_at`.
-
-        `trim_at` is a sequence number, not a time. Trimming is due when `sequence`, the number of
-        the next change, reaches `trim_at`.
-        """
+        """Set `trim_at`, the sequence number at which old changes must next be discarded."""
         if self.freed < self.free_to:
             self.trim_at = 0
         elif self._limit is None:

@@ -95,13 +95,7 @@ class OrderedKeys:
     ) -> list[str]:
         """Return at most `limit` keys from `low` (inclusive) to `high` (exclusive).
 
-        Args:
-            low: The inclusive start of the range. "" selects from the first key but skips hidden
-                keys (keys that begin with a NUL character).
-            high: The exclusive end of the range, or None for no upper bound.
-            limit: Maximum number of keys, or None for all.
-            reverse: Whether to return the keys in descending order, starting at the end of the
-                range.
+        A `low` of "" skips the hidden keys. For `high` and `limit`, None means no bound.
         """
         low = low or VISIBLE
         if high is not None and high <= low:
@@ -115,19 +109,11 @@ class OrderedKeys:
         return keys
 
     def has(self, low: str, high: str | None) -> bool:
-        """Return whether the range from `low` (inclusive) to `high` (exclusive) contains a key.
-
-        If `low` is "", the range excludes hidden keys, which begin with a NUL character. If
-        `high` is None, the range has no upper bound.
-        """
+        """Return whether [`low`, `high`) contains a key; the bounds are as for `between`."""
         return bool(self.between(low, high, 1))
 
     def count(self, low: str, high: str | None) -> int:
-        """Return the number of keys from `low` (inclusive) to `high` (exclusive).
-
-        If `low` is "", hidden keys (keys that begin with a NUL character) are not counted. If
-        `high` is None, there is no upper bound.
-        """
+        """Return the number of keys in [`low`, `high`); the bounds are as for `between`."""
         low = low or VISIBLE
         if high is not None and high <= low:
             return 0

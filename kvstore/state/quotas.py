@@ -36,8 +36,6 @@ class Quotas:
     """The quota limits and the current usage of each prefix.
 
     Attributes:
-        table: The (maximum keys, maximum bytes) pair of each prefix that has a quota. None in a
-            pair means no limit.
         headroom: A number of bytes that any one key can add without a further check; negative
             unless the only quota limits the bytes of the whole store.
     """
@@ -55,18 +53,11 @@ class Quotas:
         return self._usage.get(prefix)
 
     def set(self, prefix: str, limits: Limits, usage: tuple[int, int]) -> None:
-        """Set or replace the quota of the key prefix `prefix`.
-
-        `usage` is the current usage under the prefix, as (number of keys, number of bytes).
-        """
+        """Set or replace the quota of the key prefix `prefix`."""
         self.load([(prefix, limits)], [usage])
 
     def load(self, rows: Iterable[tuple[str, Limits]], usages: Iterable[tuple[int, int]]) -> None:
-        """Set or replace several quotas, and set their current usage.
-
-        `rows` holds a `(prefix, limits)` pair for each quota. `usages` holds the corresponding
-        `(key count, byte count)` pairs, in the same order.
-        """
+        """Set or replace several quotas, with their usages as (key count, byte count)."""
         for (prefix, limits), usage in zip(rows, usages, strict=True):
             self.table.assign(prefix, limits)
             self._usage[prefix] = usage
@@ -116,11 +107,7 @@ class Quotas:
         return None
 
     def count(self, key: str, keys: int, size: int) -> None:
-        """Update the usage of every quota that applies to `key`.
-
-        `keys` is the change in the number of keys, and `size` is the change in bytes. Negative
-        numbers reduce the usage.
-        """
+        """Add `keys` keys and `size` bytes to the usage of every quota that applies to `key`."""
         if self._is_simple:  # hot path
             if key >= VISIBLE:
                 has_keys, has_size = self._usage[""]

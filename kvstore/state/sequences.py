@@ -23,8 +23,6 @@ LOST: Final = HIDDEN
 class Sequences:
     """The counters that generate the numeric suffixes of sequential keys, one per directory.
 
-    A directory is a key prefix such as `jobs/`.
-
     Attributes:
         table: The next sequence number of each directory. An extra item, under the reserved name
             `LOST`, holds the highest value of any counter that has been removed. New counters start
@@ -54,12 +52,7 @@ class Sequences:
         self.table.assign(directory, number)
 
     def covered(self, low: str, high: str | None) -> list[str]:
-        """Return the directories that lie entirely within a key range, in sorted order.
-
-        A directory is a key prefix. Only directories with a counter for sequential keys are
-        returned. The range extends from `low` (inclusive) to `high` (exclusive, or None for no
-        upper bound).
-        """
+        """Return the directories with a counter that lie entirely in [`low`, `high`), sorted."""
         root = [""] if low == "" and high is None and "" in self.table else []
         return root + [name for name in self._names.between(low, high) if _ends_by(name, high)]
 

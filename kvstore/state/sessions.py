@@ -66,7 +66,6 @@ class Sessions:
     """The store's open sessions, the keys that each session locks or owns, and the lock delays.
 
     Attributes:
-        table: The sessions by ID.
         deadlines: The expiry time of each session that has a TTL, in milliseconds on the store's
             logical clock. That clock advances with the timestamps of the applied commands.
         delays: For each key with a lock delay, the logical time from which the key can be locked
@@ -107,11 +106,7 @@ class Sessions:
             drop(self._bound, binding, session.id)
 
     def replace(self, sessions: Iterable[tuple[Session, int | None]]) -> None:
-        """Replace all sessions with the given (session, deadline or None) pairs.
-
-        This method does not change the mapping from each session ID to the keys that the session
-        locks or owns.
-        """
+        """Replace all sessions with the given (session, deadline or None) pairs."""
         self.table, self.deadlines, self._bound = Table(), Deadlines(), {}
         for session, deadline in sessions:
             self.add(session)
@@ -146,12 +141,7 @@ class Sessions:
         return len(self._keys.get(session, ()))
 
     def gains(self, moves: Iterable[tuple[LockAndTtl | None, LockAndTtl | None]]) -> dict[str, int]:
-        """Return, for each session, the net change in the number of keys that it locks or owns.
-
-        Args:
-            moves: One `(old, new)` pair for each changed key. The pair holds the key's lock and TTL
-                fields before and after the change.
-        """
+        """Return each session's net gain of locked or owned keys; `moves` has (old, new) pairs."""
         gains: dict[str, int] = {}
         for old, new in moves:
             for session in _parties(old):
@@ -169,11 +159,7 @@ class Sessions:
         return sorted(found)
 
     def bind(self, key: str, old: LockAndTtl | None, new: LockAndTtl | None) -> None:
-        """Update the index that lists, for each session, the keys that the session locks or owns.
-
-        `old` holds the lock, owner and TTL of `key` before a change, and `new` holds them
-        afterwards.
-        """
+        """Update the index of the keys that each session locks or owns."""
         for session in _parties(old):
             drop(self._keys, session, key)
         if new is not None:

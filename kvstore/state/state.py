@@ -49,7 +49,6 @@ class State:
     """The store's replicated state, and the context of the command that is being applied.
 
     Attributes:
-        config: The configuration.
         tree: The keys, their change history, and the revision of the last change under each
             directory (a key prefix that ends with the separator).
         applied: The log index of the command that is being applied or was applied last.
@@ -65,14 +64,9 @@ class State:
         actor: The accessor ID of the current command's ACL token, or None for the anonymous token.
         answer_max: A limit on the estimated size of the current command's result in bytes, or None
             for no limit.
-        sessions: Sessions, their deadlines, and lock delays.
-        deadlines: The expiry times of keys that have a TTL.
         sequences: The per-directory counters for sequential keys.
-        quotas: The limits and the usage of subtrees.
-        acl: Policies, roles and tokens.
         guarded: Whether access control is enabled.
         limited: Whether there are quotas.
-        sliced: See `Store.sliced`.
         deferred: The remaining steps of the running command, or None; see `kvstore.state`.
         backlog: The steps that a `sliced` store's last command has left, or None.
         affects: Returns whether the `backlog` may still change a key.
@@ -133,11 +127,7 @@ class State:
     def update(
         self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Replace the contents of the key whose current record is `old`; return the new record.
-
-        `bonds` is a tuple with the key's new lock, lock count, owner and TTL fields. Pass None if
-        all of these fields have their default values.
-        """
+        """Replace the contents of the key whose current record is `old`; return the new record."""
         new = self.tree.update(self.index, old, value, flags, bonds, cause)
         if bonds is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
@@ -148,11 +138,7 @@ class State:
     def create(
         self, key: str, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
     ) -> Record:
-        """Create a key that does not exist yet, and return its record.
-
-        The argument `bonds` is the tuple of the key's lock, owner and TTL fields. Pass None for a
-        key with no lock, owner or TTL.
-        """
+        """Create a key that does not exist yet, and return its record."""
         new = self.tree.create(self.index, key, value, flags, bonds, cause)
         if self.limited or bonds is not None:
             self.follow(key, None, new)
@@ -226,18 +212,11 @@ class State:
         return self.deadlines.arm(key, self.clock, ttl)
 
     def put_sequence(self, directory: str, number: int) -> None:
-        """Set the counter that numbers the sequential keys that are created in `directory`.
-
-        `number` is the next sequence number to assign; 0 removes the counter.
-        """
+        """Set the number of the next sequential key in `directory`; 0 removes the counter."""
         self.sequences.put(directory, number)
 
     def over_limit(self, moves: Sequence[Move]) -> Refusal | None:
-        """Return a refusal if applying `moves` would exceed a limit; otherwise return None.
-
-        Each move is a planned change to one key. The limits are the quotas and the maximum number
-        of keys that one session may own or lock (`Config.session_keys_max`).
-        """
+        """Return a refusal if `moves` would exceed a quota or `Config.session_keys_max`."""
         if self._is_far_from_limits(moves):
             return None
         changes = []
@@ -311,11 +290,10 @@ class State:
         return revision >= self.tree.revision
 
     def index_to_wait(self, index: int) -> int:
-        """Return the index to report to a client: `index`, or 1 if `index` is 0.
+        """Return `index` for a client, but 1 instead of 0 once the store has a revision.
 
         Clients pass the result to their next blocking query, and Consul's API treats an index of 0
-        as "do not block". As an exception, an `index` of 0 is returned unchanged while the store's
-        newest readable revision is 0.
+        as "do not block".
         """
         return index or min(1, self.newest)
 
@@ -324,11 +302,7 @@ class State:
     def denied(self, operation: str, label: str) -> Refusal | None:
         """Return None if the current command's token permits an operation, and `Denied` otherwise.
 
-        Args:
-            operation: The name of an operation in `kvstore.acl.access.OPERATIONS`. The operation
-                must be one that requires a permission.
-            label: The target of the operation: a key, the name of the node that a session is bound
-                to, or "" for the whole store.
+        `operation` must be one that requires a permission; see `Acl.explain` for the arguments.
         """
         if not self.guarded:
             return None
@@ -413,8 +387,6 @@ class State:
     def next_revision(self) -> None:
         """Assign the next revision: set `self.index` to the newest revision plus 1.
 
-        New changes receive `self.index` as their revision.
-
         Call this method only if the store numbers its revisions consecutively, as etcd does. If
         `Config.counted_from` is 0, revisions are log indexes instead.
         """
@@ -423,12 +395,7 @@ class State:
     # --- time
 
     def advance(self, now: int) -> None:
-        """Advance the store's logical time to `now + self.offset`, in milliseconds.
-
-        `now` is the time on the clock of the server that proposed the command.
-
-        Logical time never decreases.
-        """
+        """Advance logical time to the proposer's time `now` plus the offset. It never decreases."""
         clock = now + self.offset
         if clock > self.clock:
             self.clock = clock if clock < INTEGER_MAX else INTEGER_MAX  # noqa: FURB136
@@ -446,9 +413,6 @@ class State:
         Once the history exceeds its limit by a margin, the oldest changes are compacted. Compacted
         changes stay in memory until they are freed, and each call frees at most `limit`; see
         `Tree.free_changes`.
-
-        Returns:
-            The changes that were freed.
         """
         self.tree.history.forget_excess()
         return self.tree.free_changes(limit)
@@ -460,20 +424,12 @@ class State:
     def room(
         self, key: str, old: Record | None, size: int, lock_and_ttl: LockAndTtl | None, /
     ) -> Refusal | None:
-        """Return a refusal if writing `key` would exceed a limit; otherwise return None.
-
-        The limits are the quotas, and the maximum number of keys that one session may own or lock.
-        `old` is the key's current record, and `size` is the size of the new value in bytes.
-        `lock_and_ttl` holds the key's lock, owner and TTL after the write.
-        """
+        """Return a refusal if writing `size` bytes to `key` would exceed a limit."""
         return self.over_limit([(key, old, size, lock_and_ttl)])
 
 
 def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int]:
-    """Return (key, keys added, bytes added) for a change, for quota accounting.
-
-    `size` is the size of the new value, or None for a deletion.
-    """
+    """Return (key, keys added, bytes added) for a new value of `size` bytes, or None to delete."""
     if old is None:
         return key, *weight(key, size)
     if size is None:

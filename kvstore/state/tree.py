@@ -40,8 +40,6 @@ class Tree:
     """The records of all keys, with the sorted key list, tombstones and change history.
 
     Attributes:
-        records: The record of each live key.
-        keys: The live keys in order.
         tombstones: Maps each deleted key to the position of its deletion in the history (a sequence
             number). A tombstone is dropped when the key is created again, or when the deletion is
             removed from the history after compaction.
@@ -163,8 +161,6 @@ class Tree:
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int
     ) -> None:
         """Add one change to the history: the net effect of a transaction on `key`.
-
-        Also set the last-change revision of the key's ancestor directories to `index`.
 
         For a creation, the caller must already have added the key to `self.keys`. For a deletion,
         the caller must already have removed the key from `self.keys` and `self.records`.
@@ -331,15 +327,9 @@ class Tree:
     def index_between(self, low: str, high: str | None, directory: str) -> int:
         """Return the revision of the last change in a key range, based on the retained history.
 
-        Compaction may have removed a deletion in the range from the history. The result is
-        therefore never less than the newest revision that such a deletion could have. That revision
-        is the minimum of the oldest readable revision (`history.floor`) and the revision of the
-        last change in `directory`.
-
-        Args:
-            low: The first key of the range.
-            high: The exclusive end of the range, or None for no upper bound.
-            directory: A directory of at most `LEVELS_MAX` levels that contains the whole range.
+        Compaction may have removed a deletion in the range, so the result is never less than the
+        newest revision that such a deletion could have. `directory` must contain the whole range,
+        and have at most `LEVELS_MAX` levels.
 
         Complexity: O(keys in the range).
         """

@@ -117,11 +117,7 @@ def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:
 
 
 def read_values(text: str) -> tuple[Value, ...]:
-    """Return the top-level values in a string.
-
-    Raises:
-        EdnError: The text cannot be parsed; for example, it is malformed or nested too deeply.
-    """
+    """Return the top-level values in a string."""
     values: list[Value] = []
     place = 0
     while _skip_blank(text, place) < len(text):

@@ -150,12 +150,7 @@ def _text(log: str | bytes | Iterable[str | bytes]) -> str:
 
 
 def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
-    """Join `lines` with the line ending `end`, unless they already have line endings.
-
-    Lines that were read from a file keep their line endings. If any line before the last ends with
-    `end`, the lines are joined without a separator. The argument `nothing` is the empty string of
-    the lines' type: "" or b"".
-    """
+    """Join `lines` with `end`, unless they already have line endings. `nothing` is "" or b""."""
     return (nothing if any(line.endswith(end) for line in lines[:-1]) else end).join(lines)
 
 
@@ -193,9 +188,7 @@ class _Step:
     """One step of a Jepsen process: the invocation or completion of an operation.
 
     Attributes:
-        line: The line number of the step, for error messages.
         time: The step's position in the history.
-        process: The number of the process.
         type: "invoke", "ok", "fail" or "info".
         f: The operation, such as "read".
         values: The step's value, followed by any error details; None if any item is malformed. In a
@@ -216,10 +209,7 @@ class _Step:
 
 
 def _steps_of_lines(text: str) -> Iterator[_Step]:
-    """Parse a Jepsen text log, and yield each invocation and completion of an operation.
-
-    Each line contains at most one invocation or completion.
-    """
+    """Parse a Jepsen text log, and yield each invocation and completion of an operation."""
     unread = 0
     is_bare = False
     for number, line in enumerate(_LINE_END.split(text), 1):
@@ -297,11 +287,7 @@ class _Reader:
         self._open: dict[int, _Call] = {}
 
     def add(self, step: _Step) -> None:
-        """Add one step of the log to the history.
-
-        An `:invoke` step starts a call. Any other step is the completion of the pending call of the
-        same process.
-        """
+        """Add one step of the log to the history."""
         self.steps += 1
         process = step.process
         if step.f not in _KINDS:
@@ -329,10 +315,7 @@ class _Reader:
 
 
 def _complete(call: _Call, step: _Step) -> None:
-    """Handle an `:ok` completion by setting the call's return time and output.
-
-    The completion's value is parsed only if the call is a read.
-    """
+    """Handle an `:ok` completion by setting the call's return time and output."""
     call.returned = step.time
     match call.request:
         case Read(key):
@@ -361,24 +344,14 @@ def _fail(call: _Call, step: _Step) -> None:
 
 
 def _request(step: _Step) -> tuple[_Request, Hashable]:
-    """Parse the operation of one step (an invocation or a completion) in a Jepsen history.
-
-    Return the request, and the value that was read. The value is None unless the request is a
-    `Read`.
-
-    Raises:
-        LogError: The step's value is malformed.
-    """
+    """Parse the operation of one step (an invocation or a completion) in a Jepsen history."""
     if (parsed := _parse(step)) is None:
         raise LogError(step.line, f"invalid value for :{step.f}: {step.text[:40]!r}")
     return parsed
 
 
 def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
-    """Return a step's request and the value that was read; None if the step is malformed.
-
-    For a request other than `Read`, the second item of the pair is None.
-    """
+    """Return a step's request and the value that was read, if any; None if it is malformed."""
     kind = _KINDS[step.f]
     key, value = _key_and_value(step, kind)
     if not _is_plain(key):
@@ -395,11 +368,7 @@ def _parse(step: _Step) -> tuple[_Request, Hashable] | None:
 
 
 def _key_and_value(step: _Step, kind: type[_Request]) -> tuple[Any, Any]:
-    """Return the `(key, value)` pair of an invocation or completion in a Jepsen history.
-
-    The key identifies the register. The key is None if the step specifies no key, as in a history
-    of a single register.
-    """
+    """Return a step's `(key, value)`. The key is None in a history of a single register."""
     value: Any = step.values[0] if step.values else OTHER
     if step.key is not None:
         return step.key[0], value

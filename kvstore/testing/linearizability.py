@@ -132,12 +132,10 @@ def _require_output(model: Model[Any, Any, Any], history: list[Operation]) -> No
 def _run_fairly(
     searches: list[Search], steps: int, expired: Callable[[], bool], *, find_all: bool
 ) -> None:
-    """Run the linearizability searches round-robin until all have finished.
+    """Run the linearizability searches round-robin, for at most `steps` steps in total.
 
-    Stop early if the searches have taken `steps` steps in total, or if `expired()` is true. Unless
-    `find_all` is true, also stop when a search finds a linearizability violation. Even then, the
-    first round over the searches is completed, because that round is cheap and finishes the short
-    searches.
+    Unless `find_all` is true, stop at a violation. The first round is completed even then, because
+    that round is cheap and finishes the short searches.
     """
     turn = _ROUND_STEPS
     left = [search for search in searches if search.legal is None]

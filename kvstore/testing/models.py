@@ -509,18 +509,12 @@ class Sets(Model[frozenset[Hashable], SetInput, Any]):
 
 
 def _said(output: Any) -> str:
-    """Return the end of an operation's label, which shows the operation's boolean `output`.
-
-    The suffix is an arrow followed by "ok" for True, "refused" for False, or "?" for `UNKNOWN`.
-    """
+    """Return the end of an operation's label, which shows the operation's boolean `output`."""
     if output is UNKNOWN:
         return " → ?"
     return " → ok" if output else " → refused"
 
 
 def _open(output: Any) -> str:
-    """Return an arrow and a question mark if `output` is `UNKNOWN`, and "" otherwise.
-
-    The caller appends the result to the description of a request.
-    """
+    """Return an arrow and a question mark if `output` is `UNKNOWN`, and "" otherwise."""
     return " → ?" if output is UNKNOWN else ""

@@ -120,10 +120,7 @@ def delete_range(run: Run, command: DeleteRange) -> DeleteOk:
 
 
 def _forget_sequences(run: Run, bounds: Bounds) -> None:
-    """Remove the sequence counter of each directory that lies entirely within `bounds`.
-
-    A directory's sequence counter numbers the sequential keys that `Create` writes there.
-    """
+    """Remove the sequence counter of each directory that lies entirely within `bounds`."""
     low, high = bounds
     for directory in list(run.state.sequences):
         beyond = prefix_end(directory)

@@ -88,9 +88,6 @@ def _passes(command: Range, entry: Entry) -> bool:
 def folded(command: Keys, keys: Sequence[str]) -> tuple[list[str], str | None]:
     """Group keys like a directory listing, using the prefix and separator of `command`.
 
-    Each key is truncated after the first separator that follows the prefix. For example, with the
-    prefix "a/" and the separator "/", the key "a/b/c" becomes "a/b/".
-
     `keys` must be sorted. Return one page of the distinct truncated keys, and the cursor for the
     next page (None on the last page).
     """
@@ -158,11 +155,7 @@ def _check_revision(run: Run, revision: int | None) -> None:
 
 
 def _entries(run: Run, revision: int | None) -> Entries:
-    """Return the key-value entries as of `revision`.
-
-    The command that is being applied writes at revision `run.index`. The result includes those
-    writes if `revision` is `run.index` or None.
-    """
+    """Return the key-value entries as of `revision`."""
     if revision is None or revision == run.index:
         return run.state.entries
     if revision >= run.past.revision and not run.state.causes:
@@ -240,11 +233,7 @@ def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entr
 
 
 def _deleted(run: Run, bounds: Bounds, since: int | None) -> tuple[tuple[str, int], ...]:
-    """Return the keys within `bounds` that were deleted after the revision `since`.
-
-    Each key is paired with the revision of its last deletion. Keys that have been created again,
-    and keys that the command's token may not read, are omitted.
-    """
+    """Return the keys within `bounds` that were deleted after the revision `since`."""
     if since is None:
         return ()
     low, high = bounds

@@ -17,11 +17,7 @@ from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is
 
 
 class Refused(Exception):
-    """Raised to reject a command.
-
-    `NaiveStore.apply` catches this exception and reports `refusal` in the `Applied` object that it
-    returns.
-    """
+    """Raised to reject a command."""
 
     def __init__(self, refusal: Refusal) -> None:
         super().__init__(str(refusal))
@@ -38,13 +34,10 @@ class Run:
         before: A copy of the key-value entries, taken when the command began or at the last call of
             `end_revision`.
         changes: The command's changes to keys, up to the last call of `end_revision`.
-        applied: The log index of the command.
         newest: The newest revision that can be read.
         index: The revision to assign to the next changes. The value equals `applied`, unless
             `Config.counted_from` makes revisions consecutive numbers, as in etcd.
-        clock: Logical time in milliseconds.
         now: The command's timestamp in milliseconds on the proposer's clock, or None.
-        past: The model's history of earlier states and changes.
         acl: The policies, roles and tokens. Unlike `state`, these tables are not copied, so a
             command changes them only after all its checks have passed.
     """
@@ -151,11 +144,7 @@ class Run:
             raise Refused(TooLarge("value", len(value), limit))
 
     def check_room(self, before: State) -> None:
-        """Raise `Refused` if a session has too many keys or a prefix exceeds its quota.
-
-        A session that exceeds its key limit causes an error only if the session has more keys than
-        in the earlier state `before`.
-        """
+        """Raise `Refused` if a session has too many keys or a prefix exceeds its quota."""
         limit = self.state.config.session_keys_max
         for session in sorted(self.state.sessions):
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))
@@ -183,10 +172,7 @@ class Run:
     # --- changes
 
     def write(self, old: Entry | None, new: Entry, cause: Cause, *, force: bool = False) -> Entry:
-        """Write an entry, and restart its TTL.
-
-        The entry gets a new revision and version if the entry has changed or `force` is true.
-        """
+        """Write an entry, and restart its TTL."""
         expires = None if new.ttl is None else self.clock + new.ttl
         new = new._replace(expires=expires)
         if old is None:

@@ -27,13 +27,11 @@ class State:
     """The model's current state. A command works on a copy, which is then kept or discarded.
 
     Attributes:
-        config: The configuration.
         entries: The entry of every key, including its expiry time.
         causes: For each key changed in the current revision, the `Cause` of the key's latest
             change. The keys are in the order in which the command first changed them.
         forced: The keys that the current command wrote with `force`. These keys get a new revision
             even if they are unchanged.
-        sessions: The sessions by ID.
         deadlines: The expiry time of each session that has a TTL, in milliseconds of logical time.
         delays: For each key with a lock delay, the logical time from which the key can be locked
             again.
@@ -111,10 +109,7 @@ class Past:
         return [entries for at, entries in self.states if at <= revision][-1]
 
     def add(self, revision: int, changes: Sequence[Change], entries: Entries) -> None:
-        """Record the changes of a revision, and a copy of `entries`.
-
-        `entries` maps each key of the store to its entry after those changes.
-        """
+        """Record the changes of a revision, and a copy of `entries`."""
         self.revision = revision
         self.states.append((revision, dict(entries)))
         self.changes += [revision] * len(changes)
@@ -144,11 +139,7 @@ def select(entries: Entries, bounds: Bounds) -> list[Entry]:
 
 
 def record_of(entry: Entry) -> Record:
-    """Convert an `Entry` to the record tuple that result objects contain.
-
-    The record's last two fields, `SEQUENCE` and `DIRECTORY`, are set to 0. They are internal to the
-    store, and an `Entry` does not contain them.
-    """
+    """Convert an `Entry` to the record tuple that result objects contain."""
     lock_and_ttl = make_lock_and_ttl(
         entry.lock_count, entry.lock_session, entry.lock_revision, entry.owner, entry.ttl
     )
@@ -176,10 +167,7 @@ def is_same(old: Entry | None, new: Entry | None) -> bool:
 def changes_between(
     before: Entries, after: Entries, causes: dict[str, Cause], revision: int
 ) -> Iterable[Change]:
-    """Yield a `Change` for each key in `causes`, in the order of that dict.
-
-    The key's old entry comes from `before`, and the new entry from `after`.
-    """
+    """Yield a `Change` for each key in `causes`, in the order of that dict."""
     for key, cause in causes.items():
         old, new = before.get(key), after.get(key)
         yield (

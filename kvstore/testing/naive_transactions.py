@@ -59,12 +59,7 @@ def txn(run: Run, command: Txn) -> TxnOk:
 def _plan(
     run: Run, command: Txn, path: tuple[str | int, ...], errors: list[TxnError]
 ) -> dict[tuple[str | int, ...], bool]:
-    """Decide which branch a transaction will take, by evaluating its `when` checks.
-
-    Transactions that are nested in the chosen branch are evaluated too. The result maps the path of
-    each evaluated transaction to whether the transaction's checks pass. A path, such as `("then",
-    0)`, gives the position of a nested transaction within the outermost transaction.
-    """
+    """Return whether the `when` checks pass, by path, for a transaction and those that it runs."""
     passes = True
     for place, check in enumerate(command.when):
         try:
@@ -87,10 +82,7 @@ def _branch(
     path: tuple[str | int, ...],
     errors: list[TxnError],
 ) -> TxnOk:
-    """Run one branch of a transaction, and append failed operations to `errors`.
-
-    `plan[path]` is true for the `then` branch, and false for the `otherwise` branch.
-    """
+    """Run one branch of a transaction, and append failed operations to `errors`."""
     name, operations = _taken(command, plan[path])
     results: list[Result] = []
     for place, each in enumerate(operations):

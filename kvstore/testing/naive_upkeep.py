@@ -126,10 +126,7 @@ def session_close(run: Run, command: SessionClose) -> CloseOk:
 
 
 def invalidate(run: Run, command: Invalidate) -> CloseOk:
-    """Apply `Invalidate` to the naive reference model.
-
-    End each session that depends on a resource in `command.bindings`, such as "node:web-1".
-    """
+    """Apply `Invalidate` to the naive reference model."""
     run.allow("invalidate")
     bound = [
         session

@@ -157,10 +157,7 @@ class _Chart:
         self._height = len(self._names) * _ROW_HEIGHT + _GAP
 
     def section(self) -> str:
-        """Return the HTML section for one key.
-
-        The section contains the chart, and radio buttons that select which linearization is shown.
-        """
+        """Return the HTML section for one key."""
         part, choices, steps = self.part, [], []
         for number, (name, order) in enumerate(zip(self._orders, part.linearizations, strict=True)):
             text = f"order {number + 1}: {counted(len(order), 'operation')}"
@@ -180,12 +177,7 @@ class _Chart:
         return self._model.describe_operation(operation.input, operation.output)
 
     def _explanation(self) -> str:
-        """Return the HTML paragraph above the chart.
-
-        If the chart omits operations, the paragraph states how many operations are shown. The
-        paragraph also names the operation that could not be linearized and describes the time
-        interval of the violation, if these are known.
-        """
+        """Return the HTML paragraph above the chart."""
         part = self.part
         lines = []
         if len(self._shown) < len(part.operations):
@@ -204,11 +196,7 @@ class _Chart:
         return f"<p>{' '.join(lines)}</p>"
 
     def _steps(self, order: Sequence[int]) -> str:
-        """Return an HTML list of the operations in `order`, each with the resulting model state.
-
-        `order` is a complete or partial linearization of the operations on one key. Only the last
-        `STEPS_LISTED_MAX` operations of `order` are listed.
-        """
+        """Return an HTML list of the operations in `order`, each with the resulting model state."""
         state = self._model.initial()
         lines = []
         for place in order:
@@ -226,12 +214,7 @@ class _Chart:
     # --- positions
 
     def _choose(self) -> Sequence[int]:
-        """Return the indexes of the operations to draw, at most `OPERATIONS_MAX`.
-
-        If an operation could not be linearized (`part.stuck`), the chart shows that operation and
-        the last operations that were called before that operation returned. Otherwise, the chart
-        shows the first operations on the key.
-        """
+        """Return the indexes of the operations to draw, at most `OPERATIONS_MAX`."""
         part = self.part
         if part.stuck is None or part.stuck.returned is None:
             return range(min(OPERATIONS_MAX, len(part.operations)))
@@ -241,10 +224,7 @@ class _Chart:
         return [first, *range(start + 1, end)]
 
     def _lay_out(self) -> int:
-        """Compute the x coordinates of each operation's bar, and return the chart's width.
-
-        Each bar is wide enough for its label.
-        """
+        """Compute the x coordinates of each operation's bar, and return the chart's width."""
         events: list[tuple[float, int, int]] = []
         for number, each in enumerate(self._shown):
             events.append((each.called, 0, number))
@@ -264,10 +244,7 @@ class _Chart:
         return len(self._labels[number]) * _CHARACTER_WIDTH + 2 * _GAP
 
     def _assign_rows(self) -> list[int]:
-        """Return the chart row of each operation, and label each row with its client's name.
-
-        Each client has one row, or several rows if the client's operations overlap in time.
-        """
+        """Return the chart row of each operation, and label each row with its client's name."""
         lanes: dict[Any, list[int]] = {}
         ends: list[int] = []
         rows = []
@@ -334,11 +311,7 @@ class _Chart:
         return f'<text class="label{kind}" x="{x}" y="{y}">{_escape(self._labels[number])}</text>'
 
     def _kind(self, operation: Operation) -> str:
-        """Return a suffix for the `class` attribute of an operation's bar and label.
-
-        The suffix is " stuck" for the operation that the linearizability checker could not
-        linearize, " open" for an operation that never returned, and empty otherwise.
-        """
+        """Return a suffix for the `class` attribute of an operation's bar and label."""
         if operation is self.part.stuck:
             return " stuck"
         return " open" if operation.returned is None else ""

@@ -116,11 +116,7 @@ class Report:
         return counted(sum(part.verdict is Verdict.UNDECIDED for part in self.parts), "key")
 
     def _violations(self) -> list[str]:
-        """Return text lines that describe the first `PARTS_TOLD_MAX` linearizability violations.
-
-        If there are more violations, a further line gives their number. If the check did not finish
-        for some keys, a last line gives the number of those keys.
-        """
+        """Return text lines that describe the first `PARTS_TOLD_MAX` linearizability violations."""
         illegal = self.illegal
         lines = [line for part in illegal[:PARTS_TOLD_MAX] for line in self._violation(part)]
         if len(illegal) > PARTS_TOLD_MAX:

@@ -145,7 +145,6 @@ class Search:
     """A search for a linearization, which can be paused and resumed.
 
     Attributes:
-        timeline: The calls and returns to search.
         steps: The number of calls to `Model.step` so far.
         legal: Whether the operations are linearizable; None until the search has finished.
         longest: The best partial linearizations so far, as indexes into `timeline.operations`. The
@@ -179,10 +178,7 @@ class Search:
         self._path: list[tuple[_Configuration, int, list[_Choice] | None, int]] = []
 
     def run(self, steps: int) -> None:
-        """Continue the search, and pause after at least `steps` more calls of `Model.step`.
-
-        The method returns earlier if the search ends.
-        """
+        """Continue the search, and pause after at least `steps` more calls of `Model.step`."""
         until = self.steps + steps
         while self.legal is None:
             if self.steps >= until:
@@ -203,10 +199,7 @@ class Search:
             self._now, self._tried, self._spares, _ = self._path.pop()
 
     def _choose(self) -> _Choice | None:
-        """Return the next operation to linearize, and the search state after that operation.
-
-        Return None if no operation is left to try, in which case the search must backtrack.
-        """
+        """Return the next operation to linearize and its search state, or None to backtrack."""
         if not self._tried and (number := self._legal_pure()) is not None:
             self._tried, self._spares = _NOTHING_ELSE, []
             after = self._placed(number, self._now[3])
@@ -229,13 +222,7 @@ class Search:
         return None
 
     def _next_returned(self) -> _Choice | None:
-        """Choose the next operation to linearize, among the operations that returned.
-
-        The operation must be legal in the current model state, and must lead to a search state that
-        still needs to be explored. Pure operations are left to `_legal_pure`.
-
-        Return the operation's number and the resulting search state, or None if none is left.
-        """
+        """Return the next legal operation that returned, and its unvisited state; or None."""
         timeline = self.timeline
         base, mask, _, state = self._now
         candidates = timeline.candidates[base]
@@ -253,22 +240,13 @@ class Search:
         return None
 
     def _next_pending(self) -> _Choice | None:
-        """Choose the next operation to linearize, among the operations that never returned.
-
-        The chosen operation is legal in the current model state, and has not been tried from the
-        current search state.
-
-        Return the operation's number and the resulting search state, or None if none is left.
-        """
+        """Return the next legal operation that never returned, and its unvisited state; or None."""
         if self._spares is None:
             self._spares = self._all_pending()
         return self._spares.pop() if self._spares else None
 
     def _all_pending(self) -> list[_Choice]:
         """Return the search's next choices among the operations that never returned.
-
-        A choice is a pair (operation number, resulting search state). The choices are in reverse
-        call order.
 
         This method marks every choice's state as visited (adds the state to `seen`) before the
         search explores any choice. The search can then skip more states. For example, suppose that
@@ -293,11 +271,7 @@ class Search:
         return found
 
     def _placed(self, number: int, state: Any) -> _Configuration:
-        """Return the search state that results from linearizing operation `number`.
-
-        The operation must be one that returned. `state` is the model's state after the
-        operation.
-        """
+        """Return the search state that results from linearizing operation `number`."""
         base, mask, pending, _ = self._now
         mask |= 1 << (number - base)
         while mask & 1:
@@ -319,12 +293,7 @@ class Search:
         return True
 
     def _note_longest(self) -> None:
-        """Add the current partial linearization to `longest`, unless a better one is known.
-
-        Two linearizations are compared by the index of the first operation that each one omits, and
-        the higher index is better. If those indexes are equal, the longer linearization is better.
-        `longest` holds at most `LONGEST_KEPT` linearizations.
-        """
+        """Add the current partial linearization to `longest`, unless a better one is known."""
         here = (self._now[0], len(self._path))
         if here < (self.furthest, len(self.longest[0])):
             return

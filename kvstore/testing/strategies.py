@@ -124,10 +124,7 @@ def _flags() -> SearchStrategy[int]:
 
 
 def _selections(world: World) -> SearchStrategy[dict[str, str | None]]:
-    """Return a Hypothesis strategy for the arguments that select a command's keys.
-
-    The arguments are either `prefix`, or `start` and `end`.
-    """
+    """Return a Hypothesis strategy for the arguments that select a command's keys."""
     keys = st.sampled_from(world.keys)
     prefixes = st.sampled_from(world.prefixes).map(_prefix)
     ranges = st.builds(_range, keys, st.one_of(st.none(), keys))
@@ -485,10 +482,7 @@ def logs(
 
 
 def _beginning(world: World) -> list[LogEntry]:
-    """Return log entries that open a session for each ID in `world.sessions`.
-
-    The first session has the default options. The other sessions have a TTL and a lock delay.
-    """
+    """Return log entries that open a session for each ID in `world.sessions`."""
     first, *others = world.sessions
     binding = world.bindings[:1]
     commands: list[Command] = [SessionOpen(first)]
@@ -497,11 +491,7 @@ def _beginning(world: World) -> list[LogEntry]:
 
 
 def _timed(entries: list[LogEntry]) -> list[LogEntry]:
-    """Return a copy of `entries` in which each entry's delay is converted to an absolute time.
-
-    Each delay is relative to the previous entry. An entry whose delay is None gets no time (None).
-    The exception is a `Rebase` command, which always gets a time.
-    """
+    """Return a copy of `entries` in which each entry's delay is converted to an absolute time."""
     now = 1_000
     timed: list[LogEntry] = []
     for command, step, actor in entries:

@@ -112,11 +112,7 @@ def _bits(mask: int, offset: int) -> list[int]:
 
 
 def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
-    """Return the operations that overlap a window of the timeline, in call order.
-
-    The window starts at the timeline position `start`, and ends when the operation with the index
-    `stuck` returns. Each operation is returned as its index in `timeline.operations`.
-    """
+    """Return the operations that overlap a window of the timeline, in call order."""
     end = timeline.returns[stuck]
     numbers = [
         number
@@ -127,14 +123,9 @@ def _overlapping(timeline: Timeline, start: int, stuck: int) -> list[int]:
 
 
 def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
-    """Return the operations that overlap one window of the timeline.
+    """Return the operations from position `start` until the operation `stuck` returns.
 
-    The window begins at the timeline position `start`, and ends when the operation with the index
-    `stuck` returns. Reads that began before `start` are omitted.
-
-    The operations are converted for the model `_Possible`: each input is wrapped in a `_Request`,
-    and the call and return times are replaced by positions in the timeline. An operation that
-    returns after the window ends is treated as never having returned.
+    They are converted for the model `_Possible`, with positions in the timeline as their times.
     """
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
@@ -154,12 +145,7 @@ def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
 def _window(
     timeline: Timeline, start: int, stuck: int, states: tuple[Hashable, ...], *, is_shortest: bool
 ) -> Window:
-    """Return the `Window` (an interval of the history) that shows a linearizability violation.
-
-    The window begins with the call at position `start` in `timeline`. The window ends with the
-    return of the operation that cannot be linearized. `stuck` is that operation's index in
-    `timeline.operations`.
-    """
+    """Return the `Window` (an interval of the history) that shows a linearizability violation."""
     numbers = _overlapping(timeline, start, stuck)
     first = next(each for each in numbers if timeline.calls[each] == start)
     last = timeline.operations[stuck]

@@ -58,9 +58,6 @@ class WatchCursor:
     """The delivery state of one watch.
 
     Attributes:
-        id: The watch ID.
-        spec: The selected keys and the options of the watch.
-        shared: The caches of all watches.
         place: The sequence number of the next change to copy from the store's history into
             `pending`. None if the watch has caught up and receives new changes through `notify`.
         pending: The queued changes, in order. Their sequence numbers are lower than `place`.
@@ -96,13 +93,9 @@ class WatchCursor:
         return not self.pending and self.place is None and not self.mark
 
     def notify(self, sequence: int, change: Change) -> bool:
-        """Queue `change`; return whether the watch has a new change to report.
+        """Queue `change`, whose key is watched; return whether the watch has news to report.
 
-        The caller must have checked that the change's key is watched.
-
-        If the queue (`pending`) is full, the change is not queued, but the result is still True.
-        The watch then reads this change and later changes from the store's history instead. The
-        result is False if the watch filters out the change, or is already reading from the history.
+        If the queue is full, the watch reads this change and later ones from the history instead.
         """
         if self.place is not None or not (self._is_plain or self._wants(change)):
             return False
@@ -120,11 +113,7 @@ class WatchCursor:
             self._queue(sequences, changes)
 
     def go_on_at(self, sequence: int) -> None:
-        """Make a watch that has missed changes catch up from the store's change history.
-
-        `sequence` is the position in the history at which to start. The call has no effect if the
-        watch is already reading from the history.
-        """
+        """Make a watch that has missed changes catch up from the store's change history."""
         if self.place is None:
             self._go_to(sequence)
 
@@ -169,13 +158,8 @@ class WatchCursor:
     ) -> WatchBatch | None:
         """Return the watch's next `WatchBatch`, or None if the watch has nothing to report.
 
-        Args:
-            history: The store's history of changes, from which the events are read.
-            end: The sequence number of the first change not yet dispatched to the watches.
-            newest: The revision up to which changes were dispatched to the watches.
-            events_max: Maximum number of events, 1 or more.
-            readable: A function that takes keys and returns the keys that the watch's client has
-                permission to read. Pass None if the client may read all keys.
+        The changes before the sequence number `end`, and up to the revision `newest`, have been
+        dispatched. `readable` selects the keys that the client may read; None stands for all.
         """
         if self.place is not None:
             if self.place < history.floor_sequence and not self.pending:
@@ -226,11 +210,7 @@ class WatchCursor:
         return True
 
     def _read_on(self, history: History, end: int) -> None:
-        """Read the next changes from the history, and queue the changes that match the watch.
-
-        The search stops at the cost `SCAN`, at the sequence number `end`, or when the queue
-        (`pending`) is full.
-        """
+        """Read the next changes from the history, and queue the changes that match the watch."""
         place, bounds, budget = self.place, self.spec.bounds, SCAN
         assert place is not None
         # The change after the last one that fits tells where to continue.
@@ -250,11 +230,9 @@ class WatchCursor:
             self._go_to(None)
 
     def _go_to(self, place: int | None, revision: int = 0) -> None:
-        """Move the cursor to a change in the store's history.
+        """Move the cursor to the change `place` in the history, or to None if it has caught up.
 
-        `place` is the sequence number of the next change to read, or None if the watch has caught
-        up. `revision` is the revision of that change. One revision can contain several changes. The
-        caller may omit `revision` if the change is the first in its revision.
+        The caller may omit the change's `revision` if the change is the first in that revision.
         """
         self.place = place
         self._place_revision = revision

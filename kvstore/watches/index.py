@@ -112,10 +112,8 @@ class WatchIndex(Generic[WatchT]):
     def find(self, key: str) -> Sequence[WatchT]:
         """Return all watches that select `key`, without duplicates.
 
-        Complexity: O(d + p), plus O(log ranges) for each watched range that contains the key. Here
-        d is the number of the key's parent directories. p is the number of distinct lengths of
-        watched partial prefixes, summed over those directories. A partial prefix is a prefix that
-        does not end with the separator.
+        Complexity: O(parent directories + the lengths of their partial prefixes), plus O(log
+        ranges) for each watched range that contains the key.
         """
         directory = directory_of(key, self._separator)
         found = list(self.more(directory, key))
@@ -130,13 +128,7 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def more(self, directory: str, key: str) -> Sequence[WatchT]:
-        """Return the watches that select `key`, other than the watches on a whole directory.
-
-        The result contains the watches on the exact key, on ranges, and on partial prefixes in
-        `directory`, which is the key's parent directory. A partial prefix does not end with the
-        separator; an example is "web/po" for the key "web/port". To get the watches on whole
-        directories, call `remember`.
-        """
+        """Return the watches that select `key` in `directory`, but not the whole directory."""
         found = self._by_partial(directory, key)
         found += self._exact.get(key, _EMPTY).values()
         if self._ranges:
@@ -144,19 +136,12 @@ class WatchIndex(Generic[WatchT]):
         return found
 
     def remember(self, number: int, directories: Directories) -> Sequence[WatchT] | None:
-        """Return the prefix watches that select every key in a directory.
+        """Return the prefix watches that select every key in a directory, and cache them.
 
-        A directory is a key prefix that ends with the separator, such as "web/". The result is
-        cached in `remembered`, but a result with more than `TOGETHER_MAX` watches may be left
-        uncached.
+        The result is None if the directory is `LEVELS_MAX` levels deep. Such a directory has the
+        same ID as its subdirectories, which may have different watches.
 
-        Returns:
-            The watches, or None if the directory is `LEVELS_MAX` levels deep. Such a directory has
-            the same ID as its subdirectories, which may have different watches.
-
-        Complexity: O(k) lookups if the parent directory's result is cached, where k is the number
-        of distinct lengths of the parent directory's partial prefixes. A partial prefix is a
-        watched prefix that does not end with the separator.
+        Complexity: O(lengths of the parent's partial prefixes), if the parent's result is cached.
         """
         if number == NO_DIRECTORY:
             return self.remembered[0]
@@ -184,11 +169,7 @@ class WatchIndex(Generic[WatchT]):
         return watches
 
     def make_room(self, directories: int) -> None:
-        """Grow the cache `remembered` so that every directory number below `directories` fits.
-
-        The store identifies each directory (key prefix) by a number. The cache maps that number to
-        the prefix watches that cover the directory.
-        """
+        """Grow the cache `remembered` so that every directory number below `directories` fits."""
         missing = directories + 1 - len(self.remembered)
         if missing > 0:
             self.remembered += [UNKNOWN] * missing
@@ -196,14 +177,7 @@ class WatchIndex(Generic[WatchT]):
     # --- internals
 
     def _by_partial(self, directory: str, text: str) -> list[WatchT]:
-        """Return the prefix watches that match `text` and end inside its last path component.
-
-        For example, if `text` is "a/bcd", a watch on the prefix "a/b" is returned.
-
-        Args:
-            directory: The path of the parent directory of `text`, with its trailing separator.
-            text: The full path: a key, or a directory without its trailing separator.
-        """
+        """Return the prefix watches that match `text` and end inside its last path component."""
         found: list[WatchT] = []
         for length in self._partial.get(directory, ()):
             if length <= len(text):
@@ -221,20 +195,12 @@ class WatchIndex(Generic[WatchT]):
         self.remembered[0] = tuple(self._prefixes.get("", _EMPTY).values())
 
     def _refresh(self) -> None:
-        """Clear the cache of prefix watches after a watch was added or removed.
-
-        Also recompute `has_more`, which is true if the index holds watches that the cache can miss.
-        """
+        """Clear the cache and recompute `has_more`, after a watch was added or removed."""
         self.forget()
         self.has_more = bool(self._exact or self._partial or self._ranges)
 
     def _count(self, prefix: str, by: int) -> None:
-        """Record that a watched prefix was added (`by` is 1) or removed (`by` is -1).
-
-        Only partial prefixes are counted. A partial prefix, such as "web/se", is not empty and does
-        not end with the separator. Prefixes share a counter if they have the same directory (here
-        "web/") and the same length.
-        """
+        """Record that a watched prefix was added (`by` is 1) or removed (`by` is -1)."""
         directory = directory_of(prefix, self._separator)
         if directory == prefix:
             return

@@ -199,12 +199,7 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Check that `actor`, the identity that requests a watch, may watch the keys of `spec`.
-
-    Raise TypeError if `actor` has the wrong type. Raise ValueError if `actor` is an ACL token's
-    accessor ID and `spec` selects hidden keys (keys that start with NUL). The token's ACL rules
-    are not checked here.
-    """
+    """Check that `actor`, the identity that requests a watch, may watch the keys of `spec`."""
     if isinstance(actor, Unrestricted):
         return
     check_actor(actor)

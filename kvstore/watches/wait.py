@@ -21,15 +21,10 @@ class Wait:
     """One blocking query.
 
     Attributes:
-        id: The ID of the blocking query, as returned by `Watches.wait`.
-        query: The read command to execute when the blocking query completes.
-        spec: The keys that the query selects, as a `WatchSpec`.
         index: The query completes when a selected key changes at a revision greater than this
             index.
-        actor: Identifies the ACL token whose permissions apply to the query; see `WatchSpec.actor`.
         is_ready: Whether the query's result can be polled, for example because a selected key
             changed or the timeout expired.
-        timed_out: Whether the query completed because its timeout expired.
         is_reset: Whether `Watches.reset` replaced the store while the query was waiting.
         pending: Always empty. The attribute exists so that `Watches` can treat a `Wait` like a
             `WatchCursor`.
@@ -49,11 +44,7 @@ class Wait:
     room: int = 0
 
     def notify(self, _sequence: int, change: Change) -> bool:
-        """Handle a change to a key that the blocking query selects.
-
-        Return whether the query can stop waiting. The wait ends at the first change whose revision
-        is greater than `self.index`.
-        """
+        """Handle a change to a selected key; return whether the query can stop waiting."""
         self.is_ready = self.is_ready or change[REVISION] > self.index
         return self.is_ready
 

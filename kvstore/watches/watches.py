@@ -641,12 +641,7 @@ class Watches(NoShallowCopy):
         self._ready[wait.id] = None
 
     def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
-        """Check a watch's ACL token (`spec.actor`), and return `(filter, is_allowed)`.
-
-        The filter selects the keys that the token may read. If access control is disabled or
-        `spec.actor` is `Unrestricted`, the result is `(None, True)`. If the watch is denied, the
-        result is `(None, False)`.
-        """
+        """Return a watch's `(filter, is_allowed)`. A filter of None passes every key."""
         state, actor = self._store.state, spec.actor
         if isinstance(actor, Unrestricted) or not state.guarded:
             return None, True
@@ -656,10 +651,7 @@ class Watches(NoShallowCopy):
         return (None, False) if authorizer is None else (authorizer.filter_keys, True)
 
     def _claim(self, id_: int | None) -> int:
-        """Return `id_`, or the next free ID if `id_` is None.
-
-        Raise `TooManyWatches` if `watches_max` is reached, or `WatchExists` if `id_` is in use.
-        """
+        """Return `id_`, or the next free ID if `id_` is None."""
         if id_ is not None:
             check_whole("id", id_, 0)
         if len(self._all) >= self._watches_max:
@@ -697,10 +689,7 @@ class Watches(NoShallowCopy):
         heappush(self._timers, (at, self._order, id_))
 
     def _drop_stale(self) -> None:
-        """Remove cancelled and superseded timers from the top of the timer heap.
-
-        If the heap is large and most of its timers are stale, rebuild the heap without them.
-        """
+        """Remove cancelled and superseded timers from the top of the timer heap."""
         timers, armed = self._timers, self._armed
         if len(timers) > 2 * len(armed) + 64:
             timers[:] = [timer for timer in timers if armed.get(timer[2]) == timer[1]]

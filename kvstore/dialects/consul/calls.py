@@ -78,10 +78,7 @@ def accepted(result: Result) -> Result:
 
 
 def words_of(refusal: Refusal) -> str:
-    """Return Consul's message for a `Denied`, `NoSession` or `BadTtl` refusal.
-
-    For any other refusal, return `str(refusal)` with the prefix "kvstore: ".
-    """
+    """Return Consul's message for a `Denied`, `NoSession` or `BadTtl` refusal."""
     match refusal:
         case Denied():
             return "Permission denied"

@@ -34,13 +34,7 @@ def checks_of(store: Store, node: str) -> dict[str, bool] | None:
 
 
 def check_session(store: Store, node: str, checks: Sequence[str]) -> None:
-    """Verify that a new session's node and checks are registered, and that no check is critical.
-
-    If the catalog has no nodes at all, every session is accepted.
-
-    Raises:
-        ConsulError: The node or one of `checks` is not registered, or one of `checks` is critical.
-    """
+    """Verify that a new session's node and checks are registered, and that no check is critical."""
     if not store.count(NODES):
         return
     known = checks_of(store, node)

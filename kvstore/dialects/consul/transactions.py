@@ -96,10 +96,7 @@ def operation(op: KVOp) -> Operation:
 
 
 def _fault(op: KVOp) -> str | None:
-    """Return an error message if `op` is invalid, and otherwise None.
-
-    `op` is invalid if its verb is unknown, or if it is a `lock` or `unlock` without a session ID.
-    """
+    """Return an error message if `op` is invalid, and otherwise None."""
     if op.verb not in _OPERATIONS:
         return f'unknown KV verb "{op.verb}"'
     return "missing session" if op.verb in ("lock", "unlock") and not op.session else None
@@ -129,11 +126,7 @@ def _size(op: KVOp) -> int:
 
 
 def pre_check(store: Store, operations: Sequence[KVOp]) -> tuple[TxnError, ...]:
-    """Check `operations` before the transaction runs, as Consul does, and return the errors.
-
-    This function detects two errors: an empty key (allowed only for `delete-tree`), and an attempt
-    to lock a key whose lock delay is in effect.
-    """
+    """Check `operations` before the transaction runs, as Consul does, and return the errors."""
     errors = []
     for place, op in enumerate(operations):
         if not op.key and op.verb != "delete-tree":

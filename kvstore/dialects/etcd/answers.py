@@ -57,11 +57,7 @@ def error_of(kind: type[Refusal]) -> EtcdError:
 
 
 def accepted(result: Result) -> Result:
-    """Raise the matching `EtcdError` if `result` is a `Refusal`; otherwise return `result`.
-
-    For a refusal that `_ERRORS` does not list, such as an exceeded store quota, the `EtcdError` has
-    the code `FAILED_PRECONDITION` and contains the store's own error message.
-    """
+    """Raise the matching `EtcdError` if `result` is a `Refusal`; otherwise return `result`."""
     if not isinstance(result, Refusal):
         return result
     refusals = [result]
@@ -95,11 +91,7 @@ def key_value(entry: Entry) -> KeyValue:
 
 
 def event_of(event: Event, *, previous: bool = True) -> WatchEvent:
-    """Convert a store event to etcd's `WatchEvent`.
-
-    If `previous` is true and the event has the key's previous entry, `prev_kv` is set to that
-    entry.
-    """
+    """Convert a store event to etcd's `WatchEvent`."""
     before = None
     if previous and event.previous is not None:
         before = key_value(event.previous)

@@ -73,10 +73,7 @@ def command_of(request: RequestOp, compacted: int = 0) -> Operation:
 
 
 def _put(request: PutRequest) -> Put | Txn:
-    """Return the store command for a put request.
-
-    If `request.ignore_lease` is set, the command is a transaction that fails unless the key exists.
-    """
+    """Return the store command for a put request."""
     key = to_text(request.key)
     put = Put(
         key,

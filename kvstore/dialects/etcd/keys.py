@@ -63,10 +63,7 @@ def session_of(lease: int) -> str:
 
 
 def lease_of(session: str) -> int:
-    """Return the etcd lease ID for a session ID.
-
-    Return 0 if the session ID does not consist of 16 lower-case hexadecimal digits.
-    """
+    """Return the etcd lease ID for a session ID, or 0 if the session is not a lease."""
     if not _SESSION.fullmatch(session):
         return 0
     number = int(session, 16)

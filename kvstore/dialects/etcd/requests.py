@@ -40,9 +40,7 @@ _Range = tuple[str, str | None]
 def sorts_first_keys_only(request: RangeRequest) -> bool:
     """Return whether etcd applies `request.limit` before sorting the keys of a range request.
 
-    etcd applies the limit first if the request has a limit and a sort target other than the key,
-    but no sort order and no filters. In that case, etcd reads the first `limit + 1` keys in key
-    order, and sorts only those keys.
+    In that case, etcd reads the first `limit + 1` keys in key order, and sorts only those keys.
     """
     return (
         request.limit > 0
@@ -139,11 +137,7 @@ def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_R
 
 
 def _add(keys: set[str], put: set[str], deleted: list[_Range]) -> None:
-    """Add `keys` to `put`, the set of keys that a transaction writes.
-
-    Raise `EtcdError` if the transaction already writes one of the keys, or if one of the keys is in
-    `deleted`, the ranges that the transaction deletes.
-    """
+    """Add `keys` to `put`; raise `EtcdError` if one is already in `put` or in `deleted`."""
     if keys & put or any(_covers(selected, key) for selected in deleted for key in keys):
         raise _invalid("duplicate key given in txn request")
     put |= keys

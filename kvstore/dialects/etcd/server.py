@@ -370,11 +370,7 @@ class Etcd(NoShallowCopy):
         return self.store.apply(command, now=now).result
 
     def _count_revisions(self) -> None:
-        """Make the store number its revisions consecutively, as etcd does, instead of by log index.
-
-        Do nothing if the store already has this setting, for example because the store uses
-        `CONFIG`.
-        """
+        """Make the store number its revisions consecutively, as etcd does."""
         config = self.store.config
         if not config.counted_from:
             level = max(config.feature_level, CONFIG.feature_level)

@@ -52,7 +52,6 @@ class _Watch:
     """One watch.
 
     Attributes:
-        id: The watch ID within the stream.
         request: The request that created the watch. If the watch is restarted on another store,
             `WatchStream.go_on` updates the request's `start_revision`.
         created: The store's revision when the watch was created. Each later revision is reported in

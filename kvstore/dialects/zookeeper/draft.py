@@ -91,10 +91,7 @@ class Draft:
         assert_never(request)
 
     def size(self, path: str) -> int:
-        """Return the size in bytes of a znode's data, or 0 if the znode is absent.
-
-        The result reflects this transaction's pending changes.
-        """
+        """Return the size in bytes of a znode's data, or 0 if the znode is absent."""
         node = self._node(path) if is_path(path) else None
         return 0 if node is None else node.stat.dataLength
 

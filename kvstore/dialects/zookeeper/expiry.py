@@ -114,11 +114,7 @@ class Expiry:
         return found
 
     def _is_over(self, path: str, time: int) -> bool:
-        """Return whether the container or TTL znode at `path` has expired at `time`.
-
-        If a childless TTL znode has not expired yet, add its expiry time to `_deadlines`, so that
-        the znode is checked again later.
-        """
+        """Return whether the container or TTL znode at `path` has expired at `time`."""
         lasts = lifetime(self._store, path)
         if not lasts or has_children(self._store, path):
             # Deleting the node's last child adds the node to `_suspects` again.

@@ -113,11 +113,7 @@ class Node:
         return Node(data, stat, self.lifetime, self.writes)
 
     def with_children(self, more: int, zxid: int) -> Node:
-        """Return a copy of the node, with its `Stat` updated for an added or removed child.
-
-        `more` is 1 for an added child, and -1 for a removed child. `zxid` becomes the node's
-        `pzxid`.
-        """
+        """Return a copy of the node after a child was added (`more` is 1) or removed (-1)."""
         old = self.stat
         stat = Stat(
             old.czxid,
@@ -165,10 +161,7 @@ def session_id(session: int) -> str:
 
 
 def session_number(session: str) -> int:
-    """Convert the store's session ID `session` to a ZooKeeper session ID.
-
-    Return 0 if `session` does not consist of 16 lowercase hexadecimal digits.
-    """
+    """Return the ZooKeeper session ID for a store's session ID, or 0 if it has another form."""
     return int(session, 16) if _SESSION.fullmatch(session) else 0
 
 
@@ -308,14 +301,7 @@ def expiring(store: Store) -> tuple[str, ...]:
 
 
 def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> Iterator[Operation]:
-    """Yield the store operations that change one znode from the state `before` to `after`.
-
-    Args:
-        path: The path of the node.
-        before: The node before the transaction, or None if the node did not exist.
-        after: The node after the transaction, or None if the transaction deletes the node.
-        zxid: The zxid of the transaction.
-    """
+    """Yield the store operations that change one znode; None stands for an absent node."""
     if before is not None and (after is None or not after.writes):
         yield from _removal(path, before)
     if after is None:

@@ -86,11 +86,7 @@ def exceeded(store: Store, usage: Usage) -> Iterator[str]:
 
 
 class Allowance:
-    """Enforces hard quota limits while one transaction runs.
-
-    Each request is checked against the current usage plus the usage that earlier requests in the
-    transaction added.
-    """
+    """Enforces hard quota limits while one transaction runs."""
 
     def __init__(self, store: Store, usage: Usage) -> None:
         self._store = store
@@ -118,9 +114,7 @@ class Allowance:
     def _add(self, path: str, nodes: int, size: int) -> None:
         """Count a change against the quota of `path` or of its nearest ancestor that has a quota.
 
-        `nodes` is the change in the number of znodes, and `size` is the change in bytes. Quotas on
-        more distant ancestors are ignored. Raise `ZookeeperError` if a count changes to a value
-        above the quota's hard limit. A deletion is never rejected.
+        Quotas on more distant ancestors are ignored, and a deletion is never rejected.
         """
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")

@@ -143,10 +143,7 @@ class Watches:
         self._waiting.pop(session, None)
 
     def fire(self, events: Iterable[WatchedEvent]) -> None:
-        """Queue each event, in order, for the sessions with a matching watch.
-
-        The optional callback `self.audience` can restrict which of those sessions receive an event.
-        """
+        """Queue each event, in order, for the sessions with a matching watch."""
         for event in events:
             table = self._children if event.type is _CHILDREN_CHANGED else self._data
             sessions = table.trigger(event)
