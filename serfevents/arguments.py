@@ -42,20 +42,14 @@ def own_stream(rng: Random, name: str) -> Random:
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value`, or raise `TypeError` if `value` is not `bytes`.
-
-    `what` is the name of the value in the error message.
-    """
+    """Return `value`, or raise `TypeError` if `value` is not `bytes`."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value`, or raise TypeError if `value` is not a string.
-
-    `what` is the name of the argument, for the error message.
-    """
+    """Return `value`, or raise TypeError if `value` is not a string."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value

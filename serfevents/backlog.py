@@ -21,7 +21,6 @@ class _Slot:
     """Tracks the gossiping of all user events, or all queries, with the same Lamport time.
 
     Attributes:
-        ltime: The Lamport time.
         queued: The `Broadcast.number` of each message that this member is still gossiping.
         settled_at: The time, in seconds on the caller's clock, by which other members are expected
             to have finished forwarding the messages.
@@ -79,11 +78,7 @@ class Backlog:
             slot.settled_at = settled_at
 
     def seen(self, ltime: int, settled_at: float) -> None:
-        """Record that a peer is still gossiping a message with Lamport time `ltime`.
-
-        `settled_at` is the time by which the message is assumed to have finished spreading through
-        the cluster.
-        """
+        """Record that a peer is still gossiping a message with Lamport time `ltime`."""
         self._slot(ltime).settled_at = settled_at
 
     def has_room(self, ltime: int, now: float) -> bool:

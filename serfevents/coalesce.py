@@ -28,9 +28,6 @@ class Window:
 
     The window closes `period` seconds after it opened, or earlier if nothing arrives for
     `quiescent` seconds.
-
-    While the window is open, `extend` only records the time of each arrival, and does not
-    reschedule the timer. When the timer fires, the deadline is recomputed from the last arrival.
     """
 
     __slots__ = ("_closes", "_core", "_flush", "_last", "_period", "_quiescent", "_timer")
@@ -123,10 +120,7 @@ class NewestEvents:
         return self._count
 
     def add(self, event: UserEvent) -> None:
-        """Buffer `event`, unless a buffered event of the same name has a newer Lamport time.
-
-        Buffered events of the same name with an older Lamport time are discarded.
-        """
+        """Buffer `event`, unless a buffered event of the same name has a newer Lamport time."""
         events = self._newest.get(event.name)
         if events is None or events[0].ltime < event.ltime:
             self._count += 1 - len(events or ())

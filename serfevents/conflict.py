@@ -36,12 +36,7 @@ CONFLICT: Final = "conflict"
 
 
 class NameConflicts(Collector):
-    """Reports member name conflicts, and resolves them with a vote among the members.
-
-    This class starts a vote if another member claims this member's name. The class also responds
-    when another member starts a vote. The callback `lost` is called if this member loses the vote
-    on its own name.
-    """
+    """Resolves name conflicts with a vote. `lost` is called if this member loses its name."""
 
     expects_self = False
 
@@ -63,12 +58,7 @@ class NameConflicts(Collector):
         incoming.internal[CONFLICT] = self._answer
 
     def seen(self, name: str, other: Address) -> None:
-        """Emit `NameConflictSeen` if the known member `name` was announced from another address.
-
-        If `name` is this member's name, also try to start a vote on which address keeps the name.
-        No vote starts if voting is disabled, the configured protocol version does not support
-        queries, this member is leaving, or a vote is in progress.
-        """
+        """Emit `NameConflictSeen`, and try to start a vote if `name` is this member's own."""
         entry = self._table.get(name)
         if entry is None or entry.member.address == other:
             return
@@ -96,10 +86,7 @@ class NameConflicts(Collector):
         return True
 
     def answered(self, query: int, source: str, payload: bytes) -> None:  # noqa: ARG002
-        """Count a response to the name conflict query as a vote.
-
-        The response is ignored if the responder knows no member with the disputed name.
-        """
+        """Count a response to the name conflict query as a vote."""
         try:
             response = decode_conflict_response(payload)
         except DecodeError as error:
@@ -114,11 +101,7 @@ class NameConflicts(Collector):
         self._ours += response.address == own.member.address
 
     def finished(self, outcome: QueryFinished) -> None:  # noqa: ARG002
-        """Decide the name conflict from the votes, and emit `NameConflictDecided`.
-
-        This member keeps its name if it has a majority of the votes, or if no member voted.
-        Otherwise, the callback `lost` is called.
-        """
+        """Decide the name conflict from the votes, and emit `NameConflictDecided`."""
         self._voting = False
         kept = not self._votes or self._ours >= self._votes // 2 + 1
         self._core.emit(NameConflictDecided(kept, self._votes, self._ours))
@@ -126,10 +109,7 @@ class NameConflicts(Collector):
             self._lost()
 
     def _answer(self, number: int, query: Query) -> None:
-        """Respond to a name conflict query with the address that is recorded for the name.
-
-        Send no response if the disputed name is this member's own name.
-        """
+        """Respond to a name conflict query with the address that is recorded for the name."""
         name = query.payload.decode("utf-8", "surrogateescape")
         if name == self._core.name:
             return

@@ -51,17 +51,11 @@ class Core:
     """The state shared by all parts of a `SerfEvents`.
 
     Attributes:
-        name: This member's name.
-        config: The member's configuration.
         rng: The only source of randomness.
         now: The latest time that was passed to the `SerfEvents`, in seconds. The value never
             decreases.
         outputs: The outputs that have not been polled yet, oldest first.
-        timers: The deadlines of all parts of the state machine.
-        stats: The state machine's counters.
         clock: The Lamport clock of intents (the messages that announce a join or a leave).
-        event_clock: The Lamport clock of user events.
-        query_clock: The Lamport clock of queries.
         gossiped_query_ltime: The newest Lamport time of a broadcast query. A snapshot records it
             instead of `query_clock`, which direct queries may have moved ahead of other members.
         leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
@@ -168,9 +162,6 @@ class Core:
 
         Forwarded events and queries count, because they show that the cluster is overloaded with
         that kind. Forwarded intents do not: an ordinary rolling restart fills their queue.
-
-        Raises:
-            QueueFull: The queue is full.
         """
         depth = self.own_depths[kind] if kind is Kind.INTENT else self.depth(kind)
         if depth >= (limit := self.depth_max):
@@ -190,29 +181,17 @@ class Core:
             raise QueueFull(f"{_PLURAL[kind]} in flight", window)
 
     def rounds(self, count: int) -> float:
-        """Return the duration in seconds of `count` gossip rounds, scaled by the cluster's size.
-
-        The result is `count * gossip_interval * ceil(log10(member_count + 1))`.
-        """
+        """Return the duration in seconds of `count` gossip rounds, scaled by the cluster's size."""
         return count * self.config.gossip_interval * math.ceil(math.log10(self.member_count + 1))
 
     def still_gossiped(self, kind: Kind, ltime: int) -> None:
-        """Record that a peer is still gossiping an event or query with Lamport time `ltime`.
-
-        Flow control then treats that message as in flight for another `SETTLE_ROUNDS` gossip
-        rounds, scaled by the cluster's size (see `rounds`).
-        """
+        """Record that a peer is still gossiping an event or query with Lamport time `ltime`."""
         self.backlogs[kind].seen(ltime, self.now + self.rounds(SETTLE_ROUNDS))
 
     def pass_on(self, kind: Kind, payload: bytes, key: str | None = None, ltime: int = 0) -> None:
         """Re-gossip a received message unchanged, unless the broadcast queue for `kind` is full.
 
-        Args:
-            kind: The kind of the message.
-            payload: The encoded message.
-            key: An identifier for the broadcast of a join or leave intent. A later broadcast with
-                the same `key` replaces this broadcast in the queue.
-            ltime: The Lamport time of an event or a query.
+        An intent has a `key`, by which a later broadcast replaces it. Other kinds have an `ltime`.
         """
         if self.depth(kind) >= self.depth_max:
             self.stats.reject("queue-full")
@@ -258,11 +237,7 @@ class Core:
     # --- Lamport clocks ----------------------------------------------------------------------
 
     def witness(self, clock: LamportClock, ltime: int, source: Source) -> bool:
-        """Advance `clock` past the received Lamport time `ltime`; return whether `ltime` is valid.
-
-        If `ltime` exceeds the clock by more than `ltime_jump_max`, leave the clock unchanged, emit
-        `PayloadRejected` and return False.
-        """
+        """Advance `clock` past `ltime` and return True, or reject a time that is too far ahead."""
         if ltime < clock.time:
             return True
         if ltime - clock.time > self.config.ltime_jump_max:
@@ -278,27 +253,18 @@ class Core:
         return True
 
     def clock_moved(self) -> None:
-        """Schedule saving the Lamport clocks to the snapshot file, if snapshots are enabled.
-
-        The call has no effect if a save is already scheduled.
-        """
+        """Schedule saving the Lamport clocks to the snapshot file, if snapshots are enabled."""
         if self._remember_timer is None and self.config.snapshot:
             at = self.now + self.config.remember_interval
             self._remember_timer = self.timers.arm(at, self._remember_clocks)
 
     def remember(self, record: Record) -> None:
-        """Emit a `Remember` output, which asks the driver to append `record` to the snapshot file.
-
-        Do nothing if `Config.snapshot` is false.
-        """
+        """Ask the driver to append `record` to the snapshot file, if snapshots are enabled."""
         if self.config.snapshot:
             self.outputs.append(Remember(record))
 
     def remember_clocks(self) -> None:
-        """Emit a `Remember` output for each Lamport clock whose current value is not yet saved.
-
-        Nothing is emitted if `Config.snapshot` is false.
-        """
+        """Emit a `Remember` output for each Lamport clock whose current value is not yet saved."""
         self.timers.cancel(self._remember_timer)
         self._remember_clocks(None)
 

@@ -66,10 +66,7 @@ class Departure:
         return self._step in (_Step.STAYING, _Step.INTENT)
 
     def begin(self) -> None:
-        """Start a graceful leave, and broadcast the leave intent.
-
-        If `Config.snapshot` is true, the leave is also recorded in this member's Serf snapshot.
-        """
+        """Start a graceful leave, and broadcast the leave intent."""
         core = self._core
         core.leaving = True
         core.remember_clocks()
@@ -93,10 +90,7 @@ class Departure:
             self._leave_membership()
 
     def broadcast_finished(self, number: int) -> None:
-        """Record that a broadcast has finished.
-
-        If the graceful leave was waiting only for this broadcast, start the next step of the leave.
-        """
+        """Record that a broadcast has finished."""
         if number in self._awaited:
             del self._awaited[number]
             if not self._awaited:

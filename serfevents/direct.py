@@ -32,10 +32,6 @@ class DirectClock:
 
     A member uses a time only after the previous one has expired, so the number of senders does not
     affect the clock's rate.
-
-    Args:
-        core: The shared state.
-        announce: Gossips a Lamport time.
     """
 
     __slots__ = ("_announce", "_core", "_count", "_ltime", "_timer")

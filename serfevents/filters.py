@@ -42,8 +42,6 @@ _Filter: TypeAlias = Callable[[str, Mapping[str, str]], tuple[bool, int]]
 def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes, ...]:
     """Return the encoded filters of a query.
 
-    `nodes` lists member names, and `tags` maps tag names to regular expressions.
-
     Raises:
         InvalidExpression: An expression for a tag is invalid, or the expressions are too large in
             total.
@@ -58,11 +56,8 @@ def encode_filters(nodes: Iterable[str], tags: Mapping[str, str]) -> tuple[bytes
 def compile_filters(filters: Iterable[bytes]) -> Matcher:
     """Return a predicate that tests whether a query selects a member.
 
-    Raises:
-        DecodeError: A filter is malformed or of an unknown type. The caller must treat the query as
-            selecting no member.
-        InvalidExpression: An expression is invalid, or the expressions are too large in total. The
-            caller must treat the query as selecting no member.
+    After `DecodeError` or `InvalidExpression`, the caller must treat the query as selecting no
+    member.
     """
     compiled: list[_Filter] = []
 
@@ -103,11 +98,7 @@ def matches(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> boo
 
 
 def _check_size(sizes: Iterable[int]) -> None:
-    """Raise `InvalidExpression` if a query's compiled tag expressions are too large in total.
-
-    `sizes` yields the instruction count of each expression. The error is raised as soon as the sum
-    exceeds `INSTRUCTIONS_MAX`.
-    """
+    """Raise `InvalidExpression` if a query's compiled tag expressions are too large in total."""
     room = INSTRUCTIONS_MAX
     for size in sizes:
         room -= size
@@ -120,11 +111,7 @@ def _check_size(sizes: Iterable[int]) -> None:
 
 
 def _compile_anew(blob: bytes) -> tuple[_Filter, int]:
-    """Compile one encoded query filter; return its match function and its size.
-
-    The size is the number of instructions in the compiled regular expression, or 0 for a filter on
-    member names.
-    """
+    """Compile one encoded query filter; return its match function and its size."""
     decoded = decode_filter(blob)
     if isinstance(decoded, NodeFilter):
         names = frozenset(decoded.names)

@@ -83,11 +83,7 @@ class QueryBuffer:
     def add(self, ltime: int, id: int, time: int) -> str:  # noqa: A002 -- the protocol's word
         """Record a query; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
 
-        Args:
-            ltime: The query's Lamport time.
-            id: The query's ID.
-            time: The current value of this member's Lamport clock for queries. The caller must
-                already have advanced the clock past `ltime`.
+        `time` is the local query clock, which the caller must already have advanced past `ltime`.
         """
         if ltime < self.ltime_min or ltime < time - self._times:
             return TOO_OLD
@@ -107,11 +103,7 @@ class QueryBuffer:
         return NEW
 
     def _make_room(self, ltime: int) -> bool:
-        """Evict the oldest query IDs; return whether the buffer has room for one more ID.
-
-        Only queries with a Lamport time below `ltime` are evicted. Eviction stops when an eighth of
-        the buffer is free.
-        """
+        """Evict the oldest query IDs; return whether the buffer has room for one more ID."""
         goal = self._ids_max - self._ids_max // 8 - 1
         older = sorted((at, index) for index, (at, _) in self._slots.items() if at < ltime)
         for time, index in older:
@@ -143,7 +135,6 @@ class IncomingQueries:
 
     Attributes:
         buffer: The IDs of recent broadcast queries, for duplicate detection.
-        queries: The `Queries` object, which handles the responses to this member's own queries.
         internal: The handlers of Serf's internal queries, by query name without the `_serf_`
             prefix. Each handler is called as `handler(number, query)`, where `number` is the local
             number that this member assigned to the query.
@@ -182,9 +173,6 @@ class IncomingQueries:
 
     def receive(self, payload: bytes, source: Source) -> bool:
         """Process a received query; return False if the query is a duplicate or is dropped.
-
-        A new query is also gossiped to other members, unless it has `FLAG_NO_BROADCAST` or the
-        broadcast queue is full.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -246,11 +234,7 @@ class IncomingQueries:
         return NEW
 
     def _process(self, query: Query, source: Source) -> None:
-        """Handle a query if its filters select this member.
-
-        The query is acknowledged if it requests an acknowledgement. An internal query is passed to
-        its handler, and any other query is emitted as `QueryReceived`.
-        """
+        """Handle a query if its filters select this member."""
         core = self._core
         count_name(core.stats.query_names, query.name, core.config.counted_names_max)
         core.stats.queries += 1
@@ -287,11 +271,7 @@ class IncomingQueries:
         answer(number, query)
 
     def _await(self, number: int, query: Query, deadline: float) -> None:
-        """Store an incoming query, so that this member can respond to it later.
-
-        If `Config.pending_queries_max` queries are already stored, evict an answered query, or else
-        the oldest one.
-        """
+        """Store an incoming query, so that this member can respond to it later."""
         pending, now = self._pending, self._core.now
         # The first queries are the oldest, and their deadlines have usually passed.
         while pending and next(iter(pending.values())).deadline < now:
@@ -321,8 +301,6 @@ class IncomingQueries:
 
     def respond(self, number: int, payload: bytes) -> None:
         """Send `payload` as the response to a received query.
-
-        `number` is the number that this member assigned to the query when the query arrived.
 
         Raises:
             UnknownQuery: The query is unknown, already has a response, or has expired.
@@ -446,12 +424,7 @@ class IncomingQueries:
         return self.queries.receive(message, source)
 
     def _reachable(self, name: str, address: Address | None) -> Address | None:
-        """Return the address at which to reach the member `name`.
-
-        The result is normally `address`. However, if this member's own port is 0, the transport
-        addresses members by name instead of by IP address. The result is then `(name, 0)`, or None
-        if `name` is empty.
-        """
+        """Return `address`, or `(name, 0)` if the transport addresses members by name."""
         if self._own().member.address[1]:
             return address
         return (name, 0) if name else None

@@ -71,12 +71,7 @@ EMPTY_KEYRING: Final = "Keyring is empty (encryption not enabled)"
 class Keys:
     """Responds to the internal queries that list or change this member's gossip keyring.
 
-    Args:
-        core: The state that all components of `SerfEvents` share, such as the configuration, the
-            counters and the output queue.
-        incoming: The component that receives key queries and sends the responses.
-        supply: A function that returns the encryption keys, primary key first. Pass None instead of
-            a function if encryption is disabled.
+    `supply` returns the encryption keys, primary key first. It is None if encryption is disabled.
     """
 
     __slots__ = ("_changes", "_core", "_incoming", "_ltimes", "_supply")
@@ -159,10 +154,7 @@ class Keys:
         self._respond(number, self._trim(query, texts))
 
     def _trim(self, query: Query, keys: tuple[str, ...]) -> KeyResponse:
-        """Return a `list-keys` response with as many keys as fit in `query_response_size_limit`.
-
-        If keys are omitted, the response's `message` reports how many keys are included.
-        """
+        """Return a `list-keys` response with as many keys as fit in `query_response_size_limit`."""
         limit = self._core.config.query_response_size_limit
         response = KeyResponse(result=True, keys=keys, primary_key=keys[0])
         count = min(limit // ENCODED_KEY_SIZE_MIN + 1, len(keys))
@@ -189,13 +181,7 @@ class KeyManager:
         self._queries = queries
 
     def ask(self, name: str, key: bytes, *, relay_factor: int) -> int:
-        """Send the keyring query `name`, such as `install-key`, to all members.
-
-        Return the number that identifies the operation in the resulting `KeysAnswered`.
-
-        Raises:
-            PayloadTooLarge, QueueFull: As in `Queries.ask`.
-        """
+        """Send the keyring query `name`, such as `install-key`, to all members."""
         operation = _Operation(self._core, name, self._table.active_count)
         payload = encode_key_request(KeyRequest(key))
         return self._queries.ask(

@@ -36,10 +36,7 @@ class LamportClock:
         return self.time
 
     def witness(self, ltime: int) -> int:
-        """Advance the clock to at least `ltime` + 1 for a received message; return the new time.
-
-        The clock never exceeds `LTIME_MAX`.
-        """
+        """Advance the clock to at least `ltime` + 1 for a received message; return the new time."""
         if ltime >= self.time:
             self.time = min(ltime + 1, LTIME_MAX)
         return self.time

@@ -105,11 +105,7 @@ def pack_ip(host: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def unpack_ip(packed: bytes) -> str:
-    """Format a packed IPv4 or IPv6 address as a string.
-
-    Raises:
-        DecodeError: `packed` has neither 4 nor 16 bytes (reason `bad-address`).
-    """
+    """Format a packed IPv4 or IPv6 address as a string."""
     if packed.startswith(_MAPPED_PREFIX) and len(packed) == 16:
         packed = packed[12:]
     if len(packed) not in (4, 16):

@@ -60,7 +60,6 @@ class _EarlyIntent:
     """A stored join or leave intent about a member that is not in the member table.
 
     Attributes:
-        ltime: The intent's Lamport time.
         evidence: The kinds of intent that were seen with this Lamport time, as a bit mask of `JOIN`
             and `LEAVE`.
         at: When the intent last arrived, in seconds on the caller's clock.
@@ -131,10 +130,7 @@ class Membership:
     # --- memberlist's reports ----------------------------------------------------------------
 
     def joined(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
-        """Handle memberlist's report that a member is alive.
-
-        The member may be new, or may have returned after it failed or left.
-        """
+        """Handle memberlist's report that a member is alive."""
         core, table = self._core, self._table
         entry = table.get(name)
         if entry is None:
@@ -210,11 +206,7 @@ class Membership:
         self._changed(Change.LEAVE, entry.member)
 
     def _remember_gone(self, entry: Entry) -> None:
-        """Record that a member failed, left or was pruned.
-
-        If snapshots are enabled, a `not-alive` record is also emitted for the snapshot file.
-        Pending queries no longer wait for a response from the member.
-        """
+        """Record that a member failed, left or was pruned."""
         core = self._core
         entry.gone_at = core.now
         core.remember(NotAlive(entry.member.name))
@@ -223,22 +215,14 @@ class Membership:
     # --- intents -----------------------------------------------------------------------------
 
     def receive_join(self, payload: bytes, source: Source) -> bool:
-        """Process a join intent; if it is new, forward it and return True.
-
-        Raises:
-            DecodeError: `payload` is malformed.
-        """
+        """Process a join intent; if it is new, forward it and return True."""
         intent = decode_join(payload)
         if not self._is_plausible(intent.node, intent.ltime, source):
             return False
         return self._pass_on(intent.node, payload, self._apply_join(intent))
 
     def receive_leave(self, payload: bytes, source: Source) -> bool:
-        """Process a leave intent; if it is new, forward it and return True.
-
-        Raises:
-            DecodeError: `payload` is malformed.
-        """
+        """Process a leave intent; if it is new, forward it and return True."""
         intent = decode_leave(payload)
         if not self._is_plausible(intent.node, intent.ltime, source):
             return False
@@ -260,10 +244,7 @@ class Membership:
         return news
 
     def _apply_join(self, intent: JoinIntent, evidence: int = JOIN) -> bool:
-        """Apply a join intent, and return whether the intent was new.
-
-        The intent either arrived by gossip or was derived from a peer's push/pull state.
-        """
+        """Apply a join intent, and return whether the intent was new."""
         entry = self._table.get(intent.node)
         if entry is None:
             return self._store_early(intent.node, intent.ltime, evidence)
@@ -328,11 +309,10 @@ class Membership:
         return known is None or (ltime, evidence) != (known.ltime, known.evidence)
 
     def _prune(self, entry: Entry) -> None:
-        """Remove a member from the member list, because a leave intent has the `prune` flag.
+        """Remove a member because of a leave intent with the `prune` flag.
 
-        A member with the status `LEFT` is removed immediately. Any other member is scheduled for
-        removal after a fixed delay, which gives the leave intent time to propagate. The removal is
-        cancelled if the member rejoins or refutes the leave intent in the meantime.
+        Unless the member has left, wait for the intent to propagate. A rejoin or a refutation
+        cancels the removal in the meantime.
         """
         if entry.status is LEFT:
             self._forget(entry)
@@ -461,13 +441,10 @@ class Membership:
         return True
 
     def _merge_left(self, name: str, ltime: int, source: Source) -> bool:
-        """Apply a peer's claim that the member `name` has left.
+        """Apply a peer's claim that the member `name` has left; return False if it is implausible.
 
         The claim is applied as a leave intent with the Lamport time `ltime + 1`. A leave intent
         with `ltime` itself could tie with the member's join intent, and a join intent wins a tie.
-        If the member is already marked as left, this method only raises the member's Lamport time
-        to at least `ltime`. Return False, and apply nothing, if `ltime` is too far ahead of the
-        local Lamport clock.
         """
         entry = self._table.get(name)
         if entry is not None and entry.status is LEFT:
@@ -510,12 +487,7 @@ class Membership:
             self._early.popitem(last=False)
 
     def _reconnect(self, _: object) -> None:
-        """Occasionally request a reconnection to a random failed member, by emitting `Reconnect`.
-
-        This method runs every `reconnect_interval` seconds. The probability of emitting `Reconnect`
-        is the number of failed members divided by the number of alive or leaving members. Nothing
-        is emitted while this member is leaving.
-        """
+        """Emit `Reconnect` for a random failed member, with the probability failed / active."""
         core, failed = self._core, self._table.failed
         core.timers.arm(core.now + core.config.reconnect_interval, self._reconnect)
         if not failed or core.leaving:

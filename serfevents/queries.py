@@ -207,13 +207,8 @@ class Queries:
     ) -> int:
         """Query all members that match the filters; return a number that identifies the query.
 
-        A direct query can name its recipients in `to` instead, so that it needs no filter.
-
-        Raises:
-            PayloadTooLarge: The encoded query exceeds `query_size_limit`.
-            QueueFull: `open_queries_max` queries already await responses, or the broadcast queue
-                for queries is full.
-            ValueError: `broadcast` is false and more than `direct_query_max` members match.
+        A direct query can name its recipients in `to` instead, so that it needs no filter. The
+        exceptions are those of `SerfEvents.query`.
         """
         core = self._core
         config = core.config
@@ -295,11 +290,7 @@ class Queries:
     # --- responses ---------------------------------------------------------------------------
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process an encoded query response or acknowledgement; return whether it was accepted.
-
-        Raises:
-            DecodeError: `payload` is malformed.
-        """
+        """Process an encoded query response or acknowledgement; return whether it was accepted."""
         return self.take(decode_query_response(payload), source)
 
     def take(self, response: QueryResponse, source: Source) -> bool:
@@ -354,11 +345,7 @@ class Queries:
         return True
 
     def _has_room(self, opened: _Open, name: str, source: Source) -> bool:
-        """Return whether to accept a response from the member `name`.
-
-        The query `opened` accepts responses from every member that is expected to respond, and from
-        up to `_UNEXPECTED_MAX` other members.
-        """
+        """Return whether to accept a response from the member `name`."""
         if name in opened.expected or name in opened.acks or name in opened.responses:
             return True
         if not opened.room:
@@ -444,14 +431,7 @@ class _Reporter(Collector):
 
 
 def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the names in a node filter, or an empty tuple if there is no node filter.
-
-    Warns:
-        FutureWarning: `nodes` or a tag expression is empty. An empty filter matches every member.
-
-    Raises:
-        TypeError: `tags` or `nodes` contain anything but strings, or `nodes` is a single string.
-    """
+    """Validate a query's filters; return the names in `nodes`, if there are any."""
     check_tags(tags)
     if empty := [tag for tag, expression in tags.items() if not expression]:
         warnings.warn(

@@ -96,11 +96,6 @@ class KeyRotation:
 
         A stopped rotation also restarts from the first stage, because members may have joined since
         the rotation stopped.
-
-        Raises:
-            RotationRunning: Another rotation is in progress.
-            QueueFull, PayloadTooLarge: The query that installs the new key cannot be sent, because
-                too many queries are pending or the query exceeds the size limit.
         """
         if self._rotation is not None:
             raise RotationRunning("a key rotation is already in progress")
@@ -130,10 +125,7 @@ class KeyRotation:
             self._ask(rotation)
 
     def _ask(self, rotation: Rotation) -> None:
-        """Send the keyring query for the current stage of a key rotation, such as "install".
-
-        If no stage remains, emit `RotationAdvanced` to report that the rotation is done.
-        """
+        """Send the keyring query for the current stage of a key rotation, such as "install"."""
         match rotation.stage:
             case Stage.INSTALL:
                 name, key = KeyChange.INSTALL.value, rotation.key
@@ -159,10 +151,7 @@ class KeyRotation:
         return tuple(sorted(names))
 
     def _answered(self, result: KeysAnswered, responders: Container[str]) -> None:
-        """Start the next stage if `result` shows that all members completed the current stage.
-
-        Otherwise, stop the rotation and emit `RotationStopped`.
-        """
+        """Start the next stage if all members completed this one; otherwise stop."""
         rotation = self._rotation
         if rotation is None:
             return
@@ -211,11 +200,7 @@ class KeyRotation:
 
 
 def _fault(rotation: Rotation, result: KeysAnswered) -> str:
-    """Verify, from the members' key lists, that the key rotation's previous stage took effect.
-
-    Return an error message if the verification fails. Return "" if the verification succeeds, or if
-    the current stage is not a verification stage.
-    """
+    """Return why the members' key lists fail the stage's verification, or ""."""
     key = encode_key(rotation.key)
     match rotation.stage:
         case Stage.VERIFY_INSTALLED:
@@ -271,14 +256,7 @@ _NEXT: Final = {
 
 
 def check_rotation(rotation: bytes | Rotation) -> Rotation:
-    """Validate the argument of `rotate_keys`, and return the argument as a `Rotation`.
-
-    The argument is either a new encryption key or the progress of an unfinished key rotation.
-
-    Raises:
-        TypeError: `rotation` is neither `bytes` nor a `Rotation`.
-        ValueError: A key does not have 16, 24 or 32 bytes, or the rotation is already complete.
-    """
+    """Validate the argument of `rotate_keys`, and return the argument as a `Rotation`."""
     if isinstance(rotation, bytes):
         rotation = Rotation(rotation)
     if not isinstance(rotation, Rotation):
@@ -292,11 +270,7 @@ def check_rotation(rotation: bytes | Rotation) -> Rotation:
 
 
 def check_key(key: bytes) -> bytes:
-    """Check that `key` is a valid AES key, and return it unchanged.
-
-    Raises:
-        TypeError, ValueError: `key` is not a `bytes` object of 16, 24 or 32 bytes.
-    """
+    """Check that `key` is a valid AES key, and return it unchanged."""
     if not isinstance(key, bytes):
         raise TypeError(f"a key must be bytes, not {type(key).__name__}")
     if len(key) not in KEY_SIZES:

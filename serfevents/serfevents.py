@@ -226,11 +226,7 @@ class SerfEvents:
         }
 
     def _offer_rejoin(self, recovered: Recovered) -> None:
-        """Emit `Rejoin` with the peers that the snapshot records as alive, if there are any.
-
-        A member is addressed either by IP address and port, or by name (with port 0). `Rejoin`
-        lists only the peers that have the same kind of address as this member.
-        """
+        """Emit `Rejoin` with the peers that the snapshot records as alive, if there are any."""
         core = self._core
         by_name = not self._address[1]
         others = [

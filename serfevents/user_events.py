@@ -94,15 +94,10 @@ class EventBuffer:
             yield from slot.events.values()
 
     def add(self, event: UserEvent, time: int, fired_at: float | None = None) -> str:
-        """Try to buffer an event; return `NEW` if it was added, or else the reason why it was not.
+        """Try to buffer an event; return `NEW`, `DUPLICATE`, `TOO_OLD` or `FULL`.
 
-        The reasons are `DUPLICATE`, `TOO_OLD` and `FULL`.
-
-        Args:
-            event: The event.
-            time: The local event clock, which the caller must already have advanced past the
-                event's Lamport time.
-            fired_at: When the event was fired, on the caller's clock; None if unknown.
+        `time` is the local event clock, which the caller must already have advanced past the
+        event's Lamport time. `fired_at` is on the caller's clock, or None if unknown.
         """
         ltime = event.ltime
         if ltime < self.ltime_min or ltime < time - self._times:
@@ -145,11 +140,7 @@ class EventBuffer:
         self._slots[event.ltime % self._times].replayed.add((event.name, event.payload))
 
     def take_replayed(self, event: UserEvent) -> bool:
-        """Return whether a buffered event has so far arrived only by push/pull, not by gossip.
-
-        `mark_replayed` marks such an event. This method removes the mark, so a second call for the
-        same event returns False.
-        """
+        """Remove the mark of `mark_replayed` from a buffered event; return whether it had one."""
         replayed, key = self._slots[event.ltime % self._times].replayed, (event.name, event.payload)
         found = key in replayed
         replayed.discard(key)
@@ -190,11 +181,7 @@ class EventBuffer:
         return found
 
     def _make_room(self, cost: int, ltime: int) -> bool:
-        """Evict events older than Lamport time `ltime`; return whether `cost` more bytes now fit.
-
-        The oldest events are evicted first. Eviction stops once `max(cost, size_max // 8)` bytes
-        are free, or when no event older than `ltime` remains.
-        """
+        """Evict events older than `ltime`; return whether `cost` more bytes now fit."""
         if ltime <= self._oldest:  # Without this, each of a state's events would sort the slots.
             return False
         goal = self.size_max - max(cost, self.size_max // 8)
@@ -263,12 +250,7 @@ class UserEvents:
         )
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool) -> int:
-        """Send a new event to all members, including this member; return its Lamport time.
-
-        Raises:
-            PayloadTooLarge: The encoded event exceeds `config.user_event_size_limit` bytes.
-            QueueFull: Too many events are waiting in the gossip queue.
-        """
+        """Send a new event to all members, including this member; return its Lamport time."""
         core = self._core
         limit = core.config.user_event_size_limit
         size = len(name.encode("utf-8", "surrogateescape")) + len(payload)
@@ -288,11 +270,7 @@ class UserEvents:
         return event.ltime
 
     def receive(self, payload: bytes, source: Source) -> bool:
-        """Process a gossiped user event; return whether the event was new and was accepted.
-
-        Raises:
-            DecodeError: `payload` is malformed.
-        """
+        """Process a gossiped user event; return whether the event was new and was accepted."""
         event = decode_user_event(payload)
         core = self._core
         if not self._is_plausible(event, source):
@@ -418,10 +396,7 @@ class UserEvents:
             )
 
     def flush(self) -> None:
-        """Emit `UserEventReceived` for the events that were buffered for coalescing.
-
-        Only the events with the newest Lamport time for each event name are emitted.
-        """
+        """Emit `UserEventReceived` for the events that were buffered for coalescing."""
         for event in self._newest.flush():
             self._report(event)
 

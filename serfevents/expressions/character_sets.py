@@ -63,7 +63,6 @@ class NamedClass:
         ranges: The inclusive (first, last) ranges of the class's code points.
         category: A Unicode general category such as `Lu`, or one letter such as `L` for all
             categories that start with that letter.
-        script: The Unicode script of the class.
         negated: Whether the class matches the complement instead.
     """
 

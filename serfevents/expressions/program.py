@@ -71,7 +71,6 @@ class Fragment:
     Execution starts at the fragment's first instruction, and continues after its last instruction.
 
     Attributes:
-        instructions: The fragment's instructions.
         copies: The number of copies that nested `{n}` repetitions make of the innermost
             subexpression; >= 1. For example, `(a{2}){3}` expands to 6 copies of `a`.
         height: The nesting depth of operators; >= 1.
@@ -106,27 +105,15 @@ def alternated(fragments: Sequence[Fragment]) -> Fragment:
 
 
 def captured(fragment: Fragment) -> Fragment:
-    """Return the fragment for a capturing group around `fragment`.
-
-    The group adds no instructions, and only increases the nesting depth (`height`).
-    """
+    """Return the fragment for a capturing group around `fragment`."""
     return _over([fragment], fragment.instructions)
 
 
 def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool) -> Fragment:
     """Compile a repetition that matches `fragment` from `least` to `most` times.
 
-    Args:
-        fragment: The compiled subexpression to repeat.
-        least: Minimum number of repeats, >= 0.
-        most: Maximum number of repeats, >= `least`; None if there is no upper limit.
-        counted: Whether the repeat was written with a count in braces, such as `{2,3}`.
-            `COPIES_MAX` limits only counted repeats.
-
-    Raises:
-        InvalidExpression: The compiled repetition would have more than `COPIES_MAX` copies of a
-            subexpression, more than `SIZE_MAX` instructions, or more than `HEIGHT_MAX` nesting
-            levels.
+    A `most` of None means no upper limit. `COPIES_MAX` limits only a `counted` repetition, which
+    was written with braces, such as `{2,3}`.
     """
     copies = fragment.copies
     if counted:
@@ -156,12 +143,7 @@ def repeated(fragment: Fragment, least: int, most: int | None, *, counted: bool)
 def _over(
     fragments: Sequence[Fragment], instructions: Sequence[Instruction], copies: int | None = None
 ) -> Fragment:
-    """Return a `Fragment` for `instructions`, which were built from the subexpressions `fragments`.
-
-    The result's height (its nesting depth) is one more than the greatest height in `fragments`.
-    Raise `InvalidExpression` if there are more than `SIZE_MAX` instructions, or if the height
-    exceeds `HEIGHT_MAX`.
-    """
+    """Return a `Fragment` for `instructions`, which were built from `fragments`."""
     _check_size(len(instructions))
     height = 1 + max((each.height for each in fragments), default=0)
     if height > HEIGHT_MAX:

@@ -197,11 +197,7 @@ class TagExpression:
 
 
 def check_steps(steps: int) -> None:
-    """Check that a regular expression search took at most `STEPS_MAX` steps.
-
-    Raises:
-        InvalidExpression: The search exceeds the limit (reason `too-costly`).
-    """
+    """Check that a regular expression search took at most `STEPS_MAX` steps."""
     if steps > STEPS_MAX:
         raise InvalidExpression(
             "too-costly", f"the expression needs more than {STEPS_MAX} steps to match one tag value"

@@ -71,11 +71,7 @@ def orbit(code: int) -> tuple[int, ...]:
 
 
 def _look_up(code: int, starts: list[int], owners: list[str]) -> str:
-    """Return the Unicode category or script of the code point `code`.
-
-    `starts` holds the first code point of each range, and `owners` holds each range's category or
-    script. Both lists come from `_runs`.
-    """
+    """Return the Unicode category or script of the code point `code`."""
     return owners[bisect_right(starts, code) - 1]
 
 

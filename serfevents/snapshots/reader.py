@@ -171,11 +171,7 @@ class SnapshotReader:
         self._end += size + 1
 
     def _add(self, record: Record) -> bool:
-        """Apply a record to the recovered state, and return True.
-
-        Return False instead if the record would increase the number of alive members beyond
-        `MEMBERS_MAX`.
-        """
+        """Apply a record to the recovered state; return False if it exceeds `MEMBERS_MAX`."""
         match record:
             case Alive(name, address):
                 if name not in self._alive and len(self._alive) >= MEMBERS_MAX:

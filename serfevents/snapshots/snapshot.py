@@ -208,11 +208,7 @@ class Snapshot:
         self._size = self._compacted_size = len(self.compacted())
 
     def _is_news(self, record: Record) -> bool:
-        """Return whether `record` changes the saved state, and must therefore be written.
-
-        After a `Leave` record, only `Clock` records are written. `Coordinate` records are never
-        written.
-        """
+        """Return whether `record` changes the saved state, and must therefore be written."""
         if self._is_leaving and not isinstance(record, Clock):
             return False
         match record:

@@ -81,12 +81,7 @@ Step: TypeAlias = WriteFile | TruncateFile | SyncFile | RenameFile | RemoveFile 
 
 
 def replacing_steps(path: str, content: bytes) -> tuple[Step, ...]:
-    """Return the file operations that atomically replace the snapshot file with `content`.
-
-    Args:
-        path: The path of the snapshot file.
-        content: The result of `Snapshot.compacted()`.
-    """
+    """Return the file operations that atomically replace the snapshot file with `content`."""
     replacement = path + REPLACEMENT_SUFFIX
     return (
         WriteFile(replacement, content),

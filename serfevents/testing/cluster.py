@@ -618,11 +618,7 @@ class Cluster(Network):
         self.at(self.now + self._push_pull_interval, self._push_pull, name, life)
 
     def _meet(self, name: str, seed: str) -> bool:
-        """Make the member `name` join the cluster through the member `seed`.
-
-        The join is reported to every member that `seed` considers alive. Return False if `name`
-        cannot connect to `seed`.
-        """
+        """Make `name` join the cluster through `seed`; return False if it cannot connect."""
         if not self._connects(name, seed):
             return False
         known = {other: None for other in (seed, *self._host(seed).alive) if other in self.machines}

@@ -44,10 +44,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
 
 def _message(method: str, args: tuple[Any, ...]) -> Record:
-    """Return the trace fields that describe a packet of Serf messages.
-
-    `parts` lists the type of each message, and `type` is the type of the first message.
-    """
+    """Return the trace fields that describe a packet of Serf messages."""
     del method
     names = [MessageType(payload[0]).name.title().replace("_", "") for payload in args[0]]
     return {"type": names[0], "parts": names}

@@ -147,11 +147,7 @@ decode_query = _remembered(_decode_query)
 
 
 def decode_query_response(payload: bytes) -> QueryResponse:
-    """Decode a response to a query.
-
-    Raises:
-        DecodeError: `payload` is malformed.
-    """
+    """Decode a response to a query."""
     fields = decode_fields(payload[1:])
     return QueryResponse(
         take_uint(fields, b"LTime", U64_MAX),
@@ -163,11 +159,7 @@ def decode_query_response(payload: bytes) -> QueryResponse:
 
 
 def decode_relay(payload: bytes) -> Relay:
-    """Decode a relay request into the destination and the message to forward.
-
-    Raises:
-        DecodeError: `payload` is malformed.
-    """
+    """Decode a relay request into the destination and the message to forward."""
     fields, message = decode_fields_and_rest(payload[1:])
     to = fields.get(b"DestAddr")
     if to is None:
@@ -235,22 +227,14 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
 
 
 def decode_key_request(payload: bytes) -> KeyRequest:
-    """Decode the payload of a keyring query, which may contain a gossip encryption key.
-
-    Raises:
-        DecodeError: `payload` is malformed.
-    """
+    """Decode the payload of a keyring query, which may contain a gossip encryption key."""
     if payload[:1] != _KEY_REQUEST:
         raise DecodeError("unknown-type", "the message is not a key request")
     return KeyRequest(take_raw(decode_fields(payload[1:]), b"Key"))
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """Decode a member's response to a query that lists or changes the gossip keyring.
-
-    Raises:
-        DecodeError: `payload` is malformed.
-    """
+    """Decode a member's response to a query that lists or changes the gossip keyring."""
     if payload[:1] != _KEY_RESPONSE:
         raise DecodeError("unknown-type", "the message is not a response to a key query")
     fields = decode_fields(payload[1:])

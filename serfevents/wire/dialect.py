@@ -85,11 +85,7 @@ def encode_text(value: str) -> bytes:
 
 
 def encode_uint(value: int) -> bytes:
-    """Encode an integer, 0 to 2**64 - 1, in its shortest form.
-
-    Raises:
-        ValueError: The value is negative or too large.
-    """
+    """Encode an integer, 0 to 2**64 - 1, in its shortest form."""
     if 0 <= value < 128:
         return _FIXINT[value]
     if not 0 <= value <= U64_MAX:
@@ -125,9 +121,6 @@ def decode_fields(data: bytes) -> Fields:
     """Decode the msgpack map at the start of `data`; nil is decoded as an empty map.
 
     Bytes after the map are ignored, as in Serf.
-
-    Args:
-        data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
 
     Raises:
         DecodeError: `data` exceeds `MESSAGE_SIZE_MAX` bytes (reason `too-large`), or cannot be
@@ -177,8 +170,6 @@ def decode_value(data: bytes) -> tuple[object, bytes]:
 def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
     """Return the integer `fields[key]`, or 0 if the field is missing or nil.
 
-    An integer in the field must be between `minimum` and `maximum`, inclusive.
-
     Raises:
         DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
     """
@@ -193,13 +184,7 @@ def take_int(fields: Fields, key: bytes, minimum: int, maximum: int) -> int:
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
-    """Return the integer `fields[key]`, or 0 if the field is missing or nil.
-
-    An integer in the field must be between 0 and `maximum`, inclusive.
-
-    Raises:
-        DecodeError: The value has the wrong type or is out of range (reason `bad-field`).
-    """
+    """Return the integer `fields[key]`, or 0 if the field is missing or nil."""
     return take_int(fields, key, 0, maximum)
 
 
@@ -207,9 +192,6 @@ def to_bytes(value: object, what: str) -> bytes:
     """Convert a decoded msgpack value (bytes, a list of byte values, or nil) to bytes.
 
     Nil becomes `b""`. `what` names the value in the error message.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
     """
     if type(value) is bytes:
         return value
@@ -221,39 +203,23 @@ def to_bytes(value: object, what: str) -> bytes:
 
 
 def to_text(value: object, what: str) -> str:
-    """Convert a decoded msgpack value to a string, using UTF-8 with `surrogateescape`.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Convert a decoded msgpack value to a string, using UTF-8 with `surrogateescape`."""
     return to_bytes(value, what).decode("utf-8", "surrogateescape")
 
 
 def take_raw(fields: Fields, key: bytes) -> bytes:
-    """Return a bytes field; empty if it is missing or nil.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a bytes field; empty if it is missing or nil."""
     value = fields.get(key)
     return value if type(value) is bytes else to_bytes(value, key.decode())
 
 
 def take_text(fields: Fields, key: bytes) -> str:
-    """Return a text field, with surrogate escapes for bytes that are not UTF-8.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a text field, with surrogate escapes for bytes that are not UTF-8."""
     return take_raw(fields, key).decode("utf-8", "surrogateescape")
 
 
 def take_bool(fields: Fields, key: bytes) -> bool:
-    """Return a bool field; False if it is missing or nil.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a bool field; False if it is missing or nil."""
     value = fields.get(key)
     if value is None or type(value) is bool:
         return bool(value)
@@ -261,11 +227,7 @@ def take_bool(fields: Fields, key: bytes) -> bool:
 
 
 def take_list(fields: Fields, key: bytes) -> list[object]:
-    """Return an array field; empty if it is missing or nil.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return an array field; empty if it is missing or nil."""
     value = fields.get(key)
     if value is None:
         return []

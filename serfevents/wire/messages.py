@@ -139,11 +139,8 @@ class QueryResponse:
     """A response to a query, or an acknowledgement that the query was received.
 
     Attributes:
-        ltime: The query's `ltime`.
-        id: The query's `id`.
         source: The name of the member that responds.
         flags: `QueryFlag.ACK` if the message is an acknowledgement.
-        payload: The response.
     """
 
     ltime: int
