@@ -20,10 +20,7 @@ from memberlist.wire.messages import PushPull
 
 
 class Admission:
-    """Decides whether to add or update a member that a peer announces.
-
-    The method `refusal` returns the reason for a rejection, or None if the member is accepted.
-    """
+    """Decides whether to add or update a member that a peer announces."""
 
     def __init__(
         self,
@@ -33,18 +30,7 @@ class Admission:
         accept: Callable[[Node], bool],
         accept_merge: Callable[[list[Node]], bool],
     ) -> None:
-        """Initialise the admission checks from the configuration.
-
-        Args:
-            config: The member's configuration.
-            table: The member table.
-            dissemination: Used to reject a name that is so long that a ping to the member would
-                not fit in a packet.
-            accept: An application callback that receives one member, and returns False to reject
-                that member.
-            accept_merge: An application callback that receives the peer's member list during a
-                join, and returns False to reject the join.
-        """
+        """Initialise the checks. `accept` and `accept_merge` are the application's filters."""
         self._members_max = config.members_max
         self._by_name = not table.own.ip  # A member never changes its kind of transport.
         self._fits_probe = dissemination.fits_probe
@@ -59,11 +45,7 @@ class Admission:
     def refusal(self, node: Node, known: Node | None, members: int) -> str | None:  # noqa: PLR0911
         """Return a reason such as "table-full" if a member's record is rejected, or else None.
 
-        Args:
-            node: The new record.
-            known: The record that the new record would replace, if any.
-            members: The number of members in the table, plus the members that were already accepted
-                but are not stored in the table yet.
+        `node` would replace `known`. `members` includes those that are accepted but not stored yet.
         """
         versions = node.versions
         if len(versions) >= 3 and not 0 < versions[0] <= versions[1]:

@@ -97,10 +97,7 @@ def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[A
 
 
 def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
-    """Validate the member names of a join's seeds, and return the names as a list.
-
-    `names` must be empty, or contain one name for each seed.
-    """
+    """Validate the member names of a join's seeds, and return the names as a list."""
     if isinstance(names, str) or not isinstance(names, Iterable):
         raise TypeError(f"names must be a list of names, not {names!r}")
     names = [check_name(name) for name in names]
@@ -163,8 +160,6 @@ def check_address(address: Address) -> Address:
 def check_known(node: Node) -> Node:
     """Validate and return a member record that was saved by an earlier run.
 
-    The record's name, incarnation, metadata and versions must be within the protocol's limits.
-
     The returned record has its IP address in canonical form, as in `check_address`. The record's
     `checked` flag is set, so later calls with that record skip the validation. This saves time when
     many state machines receive the same record.
@@ -192,11 +187,7 @@ def check_known(node: Node) -> Node:
 
 
 def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
-    """Raise `ValueError` if the arguments mix members with and without IP addresses.
-
-    The local member `own` and the `known` members must all have IP addresses, or all have none.
-    If `config.allowed_networks` is set, the local member must have an IP address.
-    """
+    """Raise `ValueError` if the arguments mix members with and without IP addresses."""
     if not own.ip and config.allowed_networks is not None:
         raise ValueError(
             "allowed_networks cannot be used by a member without an IP address: use accept= to "
@@ -229,8 +220,6 @@ def later_time(latest: float, now: float) -> float:
 
 def check_time(now: float) -> float:
     """Return `now` if it is within `TIME_MAX` seconds of 0; otherwise raise an error.
-
-    A float that is much larger than `TIME_MAX` does not have millisecond precision.
 
     The check rejects wall-clock milliseconds or nanoseconds that are passed as seconds by mistake.
     """

@@ -22,10 +22,7 @@ class Awareness:
         self.score = 0
 
     def apply(self, delta: int) -> int:
-        """Add `delta` to the local health score, and return the new score.
-
-        The score is clamped to the range from 0 to `limit - 1`.
-        """
+        """Add `delta` to the local health score, and return the new score."""
         self.score = min(max(self.score + delta, 0), self.limit - 1)
         return self.score
 

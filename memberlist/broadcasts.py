@@ -198,13 +198,7 @@ class BroadcastQueue:
         messages: list[bytes],
         taken: list[tuple[int, list[Broadcast]]],
     ) -> int:
-        """Move broadcasts from `tier` to `taken` while they fit in the packet, largest first.
-
-        A tier holds the broadcasts that have the same transmit count. Each moved broadcast's
-        message is also appended to `messages`, the contents of the packet. `parts` is the maximum
-        number of messages in the packet. `room` is the number of free bytes in the packet. Return
-        the number of bytes that remain free.
-        """
+        """Move broadcasts from `tier` to `taken`, largest first; return the free bytes."""
         sizes = tier.sizes
         index = bisect_right(sizes, room - 2) - 1
         while index >= 0 and len(messages) < parts:
@@ -267,10 +261,7 @@ class BroadcastQueue:
             del self._keyed[broadcast.key]
 
     def _compact(self) -> None:
-        """Rebuild the queue's internal lists without the superseded broadcasts.
-
-        `discard` calls this method when many superseded broadcasts have accumulated.
-        """
+        """Rebuild the queue's internal lists without the superseded broadcasts."""
         tiers = self._tiers
         self._tiers = [_Tier() for _ in tiers]
         for old, new in zip(tiers, self._tiers, strict=True):
@@ -332,12 +323,7 @@ class OrderedQueue:
     def take(
         self, *, room: int, parts: int, limit: int, times: int = 1
     ) -> tuple[list[bytes], list[Broadcast]]:
-        """Return the messages for one packet, and the broadcasts that are now finished.
-
-        A broadcast is finished, and leaves the queue, once it has been transmitted `limit` times.
-
-        The arguments are the same as for `BroadcastQueue.take`.
-        """
+        """Return the messages for one packet; see `BroadcastQueue.take`."""
         taken: list[Broadcast] = []
         for tier in self._tiers:
             skipped = 0

@@ -27,10 +27,7 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
 def _number(low: float, high: float, *, kind: type = float) -> _Check:
-    """Return a validator for a finite number within [low, high].
-
-    If `kind` is `int`, the number must be an integer.
-    """
+    """Return a validator for a finite number within [low, high]."""
     allowed, expected = ((int,), "an integer") if kind is int else ((int, float), "a number")
 
     def check(_: object, attribute: Attribute[Any], value: object) -> None:

@@ -36,14 +36,10 @@ class Core:
     """The state shared by all parts of a `Memberlist`.
 
     Attributes:
-        name: This member's name.
-        config: The member's configuration.
         rng: The only source of randomness, except for encryption nonces.
         now: The latest time that was passed to the `Memberlist`, in seconds. The value never
             decreases.
         outputs: The outputs that have not been polled yet, oldest first.
-        timers: The pending timers, which all parts of the `Memberlist` share.
-        stats: The state machine's counters.
         awareness: The local health score. Change the score with `adjust_health`, which emits
             `HealthChanged`.
         leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
@@ -86,10 +82,7 @@ class Core:
         self.outputs.append(output)
 
     def adjust_health(self, delta: int, cause: str) -> None:
-        """Add `delta` to the local health score (higher is less healthy).
-
-        The score is clamped to its valid range. Emit `HealthChanged` if the score changed.
-        """
+        """Add `delta` to the local health score (higher is less healthy)."""
         previous = self.awareness.score
         score = self.awareness.apply(delta)
         if score != previous:

@@ -76,12 +76,8 @@ class Healer:
     ) -> None:
         """Initialise with no seeds, and with no dead or unreachable members to retry.
 
-        Args:
-            core: Clock, timers and randomness.
-            table: The member table.
-            ask: Pings a named member at an address once, and invokes a callback if the ping is
-                acknowledged.
-            contact: Starts a push/pull with the members at the given addresses.
+        `ask` pings a named member once, and invokes a callback at its ack. `contact` starts a
+        push/pull with each address.
         """
         self._core = core
         self._table = table
@@ -117,10 +113,7 @@ class Healer:
         self.wake()
 
     def contacted(self, address: Address, *, reached: bool) -> None:
-        """Record whether an attempt to contact the seed at `address` succeeded.
-
-        Do nothing if `address` is not the address of a seed.
-        """
+        """Record whether an attempt to contact the seed at `address` succeeded."""
         seed = self._seeds.get(canonical(address))
         if seed is None:
             return
@@ -153,11 +146,7 @@ class Healer:
         self.wake()
 
     def forget(self, name: str, address: Address | None) -> bool:
-        """Stop trying to reconnect to the lost member `name`, and to the seed at its address.
-
-        If `name` is not in `remembered`, remove the seed at `address` instead. Return whether a
-        remembered member or a seed was removed.
-        """
+        """Stop trying to reach a lost member and its seed; return whether either was known."""
         remembered = self._remembered.pop(name, None)
         if remembered is not None:
             address = remembered[1]
@@ -167,11 +156,7 @@ class Healer:
     # --- rounds ------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        """Schedule the next attempt to heal a partition, unless an attempt is already scheduled.
-
-        Do nothing if there are no seeds and no members in `remembered`, or if
-        `heal_interval` is 0.
-        """
+        """Schedule the next attempt to heal a partition, unless an attempt is already scheduled."""
         interval = self._core.config.heal_interval
         if self._timer is None and interval and (self._seeds or self._remembered):
             delay = interval * (0.5 + 0.5 * self._core.rng.random())
@@ -219,13 +204,7 @@ class Healer:
         self._ask(name, address, partial(self._contact, [address]))
 
     def _lost(self) -> list[tuple[str, Address]]:
-        """Return (name, address) for each member that was declared dead or was unreachable.
-
-        The result combines the dead members in the member table with the members in `_remembered`,
-        which are not in the table. Before building the result, this method removes a member
-        from `_remembered` if the member is now in the table, or was remembered for longer than
-        `Config.remembered_time`.
-        """
+        """Return (name, address) for each dead or unreachable member, and prune `_remembered`."""
         oldest = self._core.now - self._core.config.remembered_time
         for name, (since, _) in list(self._remembered.items()):
             if since < oldest or name in self._table:
@@ -239,11 +218,7 @@ class Healer:
         return {node.address for node in self._table if node.state <= SUSPECT}
 
     def _try_seeds(self, share: float) -> None:
-        """Start a push/pull with each seed that is due for a retry, as decided by `_is_due`.
-
-        The seeds are the addresses that were passed to earlier joins. A seed is skipped if an alive
-        or suspect member has the seed's address.
-        """
+        """Start a push/pull with each seed that is due for a retry, as decided by `_is_due`."""
         alone = not self._table.has_live_peer
         due = [key for key in list(self._seeds) if self._is_due(key, share, alone=alone)]
         inhabited = self._inhabited() if due else set()
@@ -257,14 +232,10 @@ class Healer:
             self._contact(missing)
 
     def _is_due(self, key: Address, share: float, *, alone: bool) -> bool:
-        """Return whether to try a seed in this round.
+        """Return whether to try a seed in this round; remove a seed that has failed for too long.
 
         A member without live peers tries all seeds, because a seed may have started late or been
-        replaced. A member with live peers applies the first rule that matches:
-
-        - Skip the seed if it is an IP address that has been reached before.
-        - Remove the seed if it has been failing for longer than `remembered_time`.
-        - Try the seed with the probability `share`.
+        replaced.
         """
         if alone:
             return True

@@ -36,11 +36,7 @@ Handler: TypeAlias = Callable[[bytes, Address], bool | None]
 
 
 class Inbox:
-    """Dispatches each message of a packet to the handler for the message's type.
-
-    Attributes:
-        handlers: The handler function for each message type, keyed by the type byte.
-    """
+    """Dispatches each message of a packet to the handler for the message's type."""
 
     def __init__(
         self, core: Core, packets: PacketCodec, membership: Membership, detector: FailureDetector

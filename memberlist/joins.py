@@ -52,14 +52,8 @@ class _Join:
 class Joins:
     """The joins in progress.
 
-    Args:
-        core: The queue of outputs.
-        exchanges: Runs the push/pull with each seed.
-        ask: Pings an address up to twice to check whether the member with the given name is at that
-            address, and passes the result to a callback. Returns False if too many pings are
-            pending.
-        contacted: Called after each attempt to contact a seed, with the seed's address and whether
-            the state exchange succeeded.
+    `ask` is `FailureDetector.ask` with two tries. `contacted` is told of each attempt to reach a
+    seed, and whether the state exchange succeeded.
     """
 
     def __init__(
@@ -80,12 +74,7 @@ class Joins:
         self._next_join = 1
 
     def join(self, seeds: Sequence[Address], names: Sequence[str] = ()) -> int:
-        """Start a push/pull with each seed; return the join's ID, which `JoinFinished` reports.
-
-        `names`, if given, contains the name of the member that is expected at each seed address.
-        Each seed is then pinged first, and is skipped unless the expected member acknowledges the
-        ping.
-        """
+        """Start a push/pull with each seed; return the join's ID. `_Join` describes `names`."""
         join = _Join(self._next_join, tuple(seeds), [None] * len(seeds), tuple(names))
         self._next_join += 1
         self._begin(join)
@@ -123,11 +112,7 @@ class Joins:
             ended(False)
 
     def _seed_answered(self, join: _Join, place: int, answered: bool) -> None:
-        """Handle the result of pinging a seed.
-
-        If the seed acknowledged the ping, start a push/pull with the seed. Otherwise, record the
-        seed as unreachable.
-        """
+        """Handle the result of pinging a seed."""
         del self._asked[join, place]
         if answered:
             self._contact_seed(join, place)

@@ -859,11 +859,7 @@ class Memberlist:
         return node
 
     def _check_meta(self, meta: bytes, address: Address | None = None) -> None:
-        """Raise `PayloadTooLarge` if `meta` is too large.
-
-        `meta` must not exceed `Config.meta_size_max`, and this member's alive message, which
-        contains `meta`, must fit in a packet.
-        """
+        """Raise `PayloadTooLarge` if `meta` is too large."""
         limit = self._core.config.meta_size_max
         if len(check_bytes(meta, "meta")) > limit:
             raise PayloadTooLarge(len(meta), limit)

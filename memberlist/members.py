@@ -87,11 +87,7 @@ class MemberTable:
         return self._since.get(name)
 
     def store(self, node: Node, now: float) -> None:
-        """Insert or replace a member's record.
-
-        If the member's state changes to suspect, dead or left, `now` is stored as the time of the
-        change; see the method `since`.
-        """
+        """Insert or replace a member's record."""
         name = node.name
         previous = self.get(name)
         if previous is None:
@@ -193,18 +189,10 @@ class MemberTable:
         exclude: str = "",
         also: Callable[[Node], bool] | None = None,
     ) -> list[Node]:
-        """Return up to `k` distinct members, chosen at random, excluding this member.
+        """Return up to `k` distinct alive members, chosen at random, excluding this member.
 
-        In a large table, the method first tries up to `3 * k` random names. If that finds fewer
-        than `k` eligible members, or if the table is small, the method scans all members. Eligible
-        members are therefore always found.
-
-        Args:
-            k: The maximum number of members to return; >= 0.
-            exclude: A member to exclude.
-            also: A predicate that makes additional members eligible. Alive members are eligible by
-                default; any other member is eligible only if this predicate returns True for the
-                member.
+        `also` makes further members eligible. If `3 * k` random draws find too few, the method
+        scans the whole table, so eligible members are always found.
         """
         order = self._probe_order
         if self._size <= 3 * k:

@@ -104,17 +104,9 @@ class Membership:
     ) -> None:
         """Initialise the component, with no active suspicions.
 
-        Args:
-            core: Clock, timers and outputs.
-            table: The member table.
-            news: Gossips the alive, suspect and dead messages that this member accepts.
-            accept: The application's filter, which returns False to reject a member's record.
-            accept_merge: The application's filter, which returns False to reject a join.
-            ask: Pings an address up to twice to check whether the member with the given name is at
-                that address, and passes the result to a callback. Returns False if too many pings
-                are pending.
-            forgotten: Called with each dead member that is removed from the table, unless `forget`
-                removed the member.
+        `accept` and `accept_merge` are the application's filters. `ask` is `FailureDetector.ask`
+        with two tries. `forgotten` is called with each dead member that is removed from the table,
+        unless `forget` removed the member.
         """
         self._core = core
         self._table = table
@@ -179,10 +171,7 @@ class Membership:
                 self._correct(known, source)
 
     def _welcome(self, node: Node, known: Node | None) -> None:
-        """Store and gossip that `node` is alive, unless an admission check rejects the member.
-
-        `known` is the member's current entry in the member table, or None for a new member.
-        """
+        """Store and gossip that `node` is alive, unless an admission check rejects the member."""
         if known is None:
             self._welcome_newcomers([node])
             return
@@ -236,11 +225,10 @@ class Membership:
         self._core.emit(NodeRefused(node, reason))
 
     def _correct(self, known: Node, to: Address) -> None:
-        """Send a correction to a member that has announced stale information about itself.
+        """Send the local record `known` to a member that has announced a stale one about itself.
 
-        `known` is the local record of that member. The record is sent to the address `to` as an
-        alive, suspect or dead message. If the alive message is too large for a packet, a suspect
-        message is sent instead, which also makes the member raise its incarnation.
+        If the alive message is too large for a packet, a suspect message is sent instead, which
+        also makes the member raise its incarnation.
 
         Deviation: HashiCorp's memberlist does not correct a restarted member's stale incarnation
         until the next push/pull (memberlist #311).
@@ -264,9 +252,8 @@ class Membership:
     def _moved(self, known: Node, node: Node, source: Address | None) -> None:
         """Handle an alive message that gives a known member a different address.
 
-        A member that left may change its address immediately. A dead member may change its address
-        after `dead_reclaim_time`, unless that setting is 0. In other cases, the old address is
-        pinged first. If the member responds there, the move is rejected as a name conflict.
+        Unless `_may_move` allows the move, the old address is pinged first. If the member responds
+        there, the move is rejected as a name conflict.
 
         Deviation: HashiCorp's memberlist relies on `dead_reclaim_time` and does not ping the old
         address (memberlist #307). That library also accepts a move with a lower incarnation. Here a
@@ -281,12 +268,7 @@ class Membership:
             self._dispute(AddressClaim(known.address, node, source))
 
     def _may_move(self, known: Node) -> bool:
-        """Return whether the member `known` may change its address without a conflict check.
-
-        A conflict check pings the old address. The check is skipped if the member has left. The
-        check is also skipped if `dead_reclaim_time` is set and the member has been dead for at
-        least that long.
-        """
+        """Return whether the member `known` may change its address without a conflict check."""
         if known.state is not DEAD:
             return known.state is LEFT
         since = self._table.since(known.name)
@@ -318,11 +300,7 @@ class Membership:
             self._asking[name] = claim
 
     def _decide_claim(self, claim: AddressClaim, answered: bool) -> None:
-        """Resolve an announcement that gives a known member a different address.
-
-        The address `claim.asked` was pinged to check whether a live member with that name is at
-        that address. `answered` is whether that ping was acknowledged.
-        """
+        """Resolve an announcement of another address, after the ping of `claim.asked`."""
         name = claim.other.name
         known = self._get(name)
         self._disputed.pop(name, None)
@@ -467,15 +445,10 @@ class Membership:
     # --- dead and left ------------------------------------------------------------------------
 
     def dead(self, claim: Dead, source: Address | None, *, own: bool = False) -> None:
-        """Apply a dead message (a claim that a member is dead).
+        """Apply a dead message. One that a member sends about itself means that it is leaving.
 
-        If a member sends a dead message about itself, that member is leaving the cluster.
-
-        Args:
-            claim: The dead message.
-            source: The source address of the packet; None if the message arrived on a stream or was
-                created locally.
-            own: Whether the local member created the message because its suspicion timeout expired.
+        `source` is None unless the message came in a packet. `own` says that it results from this
+        member's own suspicion timeout.
         """
         known = self._get(claim.node)
         if known is None or claim.incarnation < known.incarnation:
@@ -514,10 +487,7 @@ class Membership:
     def _could_refute(self, known: Node, verdict: Dead) -> bool:
         """Return whether a member that a peer declared dead has had time to refute a suspicion.
 
-        The result is True only if the member has been suspected locally, at the same incarnation,
-        for at least `REFUTATION_ROUNDS` gossip intervals. Otherwise this method starts a suspicion
-        with the minimum timeout. If a suspicion at that incarnation is already active, its timeout
-        is reduced to the minimum instead.
+        If not, suspect the member with the minimum timeout.
 
         Deviation: memberlist accepts the dead message immediately. But if the peer can reach only
         some members, the peer's earlier suspect messages may have been lost. The suspected member
@@ -582,13 +552,7 @@ class Membership:
     # --- this member -------------------------------------------------------------------------
 
     def _alive_about_self(self, node: Node, source: Address | None, accuser: str = "") -> None:
-        """Handle an alive message that describes this member itself.
-
-        This member refutes the message if the incarnation is higher than its own, or is equal but
-        comes with different metadata or versions. A message with a lower incarnation is ignored. A
-        message with a different address is handled separately, as a possible name conflict. While
-        this member is leaving, this method does nothing.
-        """
+        """Handle an alive message that describes this member itself."""
         own = self._table.own
         if self._core.leaving:
             return
@@ -781,9 +745,7 @@ class Membership:
     def _merge_not_alive(self, node: Node) -> None:
         """Merge a push/pull record whose state is left, dead or suspect.
 
-        If the state is left, the member is marked as having left. If the state is dead or suspect,
-        the record is treated as a suspect message, which the member can refute. Even a record with
-        the state dead therefore does not bypass the suspicion timeout.
+        A dead record is treated as a suspect message, so that the member can refute it.
         """
         if node.state is LEFT:
             self.dead(Dead(node.incarnation, node.name, node.name), None)

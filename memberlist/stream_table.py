@@ -51,16 +51,12 @@ class Stream:
 
     Attributes:
         number: The stream's ID, which is even for an outbound stream and odd for an inbound stream.
-        peer: The peer's address.
-        decoder: Decodes the data from the peer.
         request: Sends the request when an outbound stream has connected; None if it is inbound.
         ended: Called once, with the peer's message or the failure. The stream is closed before the
             call, except that an inbound stream stays open for the response to its message.
-        began_at: When the stream was created.
         heard_at: When the stream was created or last received data.
         silence: The idle time in seconds after which the stream times out, if there is one.
         opened_at: When an outbound stream connected.
-        timer: Closes the stream when it times out.
         may_be_lost: Whether the peer may drop the sent frame without an error response. A peer
             closes a TCP connection without reading a frame that exceeds its limits, and the
             resulting reset can discard the response. This member's limits stand for the peer's.
@@ -86,12 +82,8 @@ class Stream:
 class StreamTable:
     """Holds one member's open streams, and handles what the driver reports about them.
 
-    Args:
-        core: Clock, timers and outputs.
-        transport: The transport over which the streams are sent.
-        keyring: The encryption keys, or None. The application may change the keys at any time.
-        entropy: Returns random bytes for nonces.
-        serve: The function `Stream.ended` of every inbound stream.
+    The application may change the keys in `keyring` at any time. `serve` is the function
+    `Stream.ended` of every inbound stream.
     """
 
     def __init__(
@@ -130,11 +122,7 @@ class StreamTable:
         return len(self._streams)
 
     def require_room(self) -> None:
-        """Check that fewer than `Config.outbound_streams_max` outbound streams are open.
-
-        Raises:
-            QueueFull: Too many outbound streams are open.
-        """
+        """Check that fewer than `Config.outbound_streams_max` outbound streams are open."""
         limit = self._core.config.outbound_streams_max
         if len(self._streams) - self._accepted >= limit:
             raise QueueFull("outbound streams", limit)
@@ -237,12 +225,7 @@ class StreamTable:
     # --- what the driver reports -------------------------------------------------------------
 
     def accepted(self, source: Address) -> int:
-        """Accept an inbound stream and return its number.
-
-        If `streams_max` inbound streams are already open, one stream is closed. The inbound stream
-        that has been idle longest is closed if its idle time is at least `SILENCE_MAX` seconds.
-        Otherwise the new stream is rejected.
-        """
+        """Accept an inbound stream and return its number. At `streams_max`, close one."""
         number = self._next_accepted
         self._next_accepted += 2
         self._core.stats.streams_accepted += 1

@@ -77,8 +77,7 @@ def suspicion_timeout(
 def confirmations_expected(mult: float, n: int) -> int:
     """Return K, the number of confirmations that reduces a suspicion's timeout to the minimum.
 
-    K is `int(mult) - 2`, but never negative. K is 0 if the cluster size `n` is less than
-    `int(mult)`, because too few members could confirm the suspicion.
+    K is 0 if too few of the `n` members could confirm the suspicion.
     """
     expected = int(mult) - 2
     return 0 if n - 2 < expected else max(expected, 0)
@@ -95,8 +94,6 @@ class Suspicion:
         expected: The number of confirmations that reduces the timeout to `minimum` (K in the
             Lifeguard paper). If a peer declares the suspect dead before the suspect has had time to
             refute the suspicion, `expected` is set to 0. The timeout then drops to `minimum`.
-        minimum: The lower bound of the suspicion timeout, in seconds.
-        maximum: The upper bound of the suspicion timeout, in seconds.
         probe: The failed local probe that started the suspicion, or None if a peer's message
             started the suspicion.
     """
@@ -123,10 +120,7 @@ class Suspicion:
 
     @property
     def timeout(self) -> float:
-        """Seconds from `since` until the member is declared dead.
-
-        The value depends on how many other members have confirmed the suspicion so far.
-        """
+        """Seconds from `since` until the member is declared dead."""
         return suspicion_timeout(
             len(self.confirmed_by),
             expected=self.expected,
@@ -140,12 +134,7 @@ class Suspicion:
         return self.since + self.timeout
 
     def confirm(self, name: str) -> bool:
-        """Record that the member `name` confirms the suspicion; return whether it was counted.
-
-        A confirmation is not counted if it comes from the member that first raised the suspicion,
-        or from a member that has already confirmed. Counting also stops once there are
-        `self.expected` confirmations. Only a counted confirmation is gossiped further.
-        """
+        """Count a confirmation by `name`; return whether it counted, and so is gossiped further."""
         if len(self.confirmed_by) >= self.expected:
             return False
         if name == self.suspected_by or name in self.confirmed_by:

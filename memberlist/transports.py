@@ -131,9 +131,6 @@ class Messages:
 
     The outputs address peers by name, so the driver needs no UDP or TCP sockets.
 
-    Args:
-        core: The object that holds this member's configuration, clock, timers and output queue.
-
     Raises:
         ValueError: A packet would not fit in `Config.message_size`.
     """
@@ -163,11 +160,7 @@ class Messages:
     # --- sending -----------------------------------------------------------------------------
 
     def datagram(self, to: Address, data: bytes) -> None:
-        """Send a packet to a member. `to` must be a pair of the member's name and the port 0.
-
-        If the port is not 0 or the name is invalid, the packet is dropped and counted as
-        `bad-address`.
-        """
+        """Send a packet to a member. `to` must be a pair of the member's name and the port 0."""
         name, port = to
         if port or not is_valid_name(name):
             self._core.stats.reject("bad-address")
@@ -200,10 +193,7 @@ class Messages:
         self._attempt(request)
 
     def close(self, stream: int) -> None:
-        """Close an outbound stream, and stop retransmitting the request that was written to it.
-
-        Do nothing if `stream` is not an open outbound stream.
-        """
+        """Close an outbound stream, and stop retransmitting the request that was written to it."""
         request = self._requests.pop(stream, None)
         if request is not None:
             # The request was never sent if `user_state` raised.
@@ -230,11 +220,7 @@ class Messages:
     def receive(
         self, message: bytes, on_packet: Callable[[bytes, Address], None], streams: Streams
     ) -> None:
-        """Decode a received message, and pass its content to `on_packet` or `streams`.
-
-        A packet goes to `on_packet`, and a complete request or response goes to `streams`. A
-        malformed message is reported as `PacketRejected`.
-        """
+        """Decode a received message, and pass its content to `on_packet` or `streams`."""
         self._expire()
         source: Address = UNKNOWN_SENDER
         try:

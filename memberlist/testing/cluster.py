@@ -675,20 +675,13 @@ class Cluster(Hosts):
             self.false_verdicts_at_healthy += own and healthy
 
     def _check_complete(self, detection: Detection) -> None:
-        """Once all running members have reported the failure, record the time of the last report.
-
-        The time is stored in `detection.everybody`.
-        """
+        """Once all running members have reported the failure, record when the last one did."""
         informed = detection.informed
         if detection.everybody is None and informed.keys() >= self.machines.keys():
             detection.everybody = max((informed[name] for name in self.machines), default=None)
 
     def _place(self, name: str, address: Address | None = None) -> Address:
-        """Assign and return the address of the member `name`.
-
-        If `address` is not given, the member keeps its address, or gets a generated address if it
-        has none.
-        """
+        """Assign and return the address of the member `name`."""
         if address is None:
             address = self._addresses.get(name)
         if address is None and self._by_name:

@@ -81,11 +81,7 @@ class Connections:
     # --- effects of machines
 
     def open(self, name: str, output: OpenStream, to: str, source: Address) -> None:
-        """Open a connection from the member `name` to the member `to`.
-
-        If the link is cut, the attempt fails after `output.timeout` seconds. If `to` is not
-        running, the connection is refused.
-        """
+        """Open a connection from the member `name` to the member `to`."""
         self.opened += 1
         network = self._network
         end = End(name, network.machines[name], output.stream)
@@ -217,11 +213,7 @@ class Connections:
         self._network.give(name, "stream_closed", (end.number,))
 
     def _can_notify(self, name: str, end: End, again: Callable[..., object], what: Any) -> bool:
-        """Return whether the state machine at the connection end `end` can take an input now.
-
-        If the state machine's process is paused, schedule the callback `again` to retry when the
-        process resumes.
-        """
+        """Return whether the state machine at the connection end `end` can take an input now."""
         if self._network.machines.get(name) is not end.machine or not end.receiving:
             return False
         return not self._network.held(name, again, name, end, what, lossy=False)

@@ -45,11 +45,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
 
 
 def _message(method: str, args: tuple[Any, ...]) -> Record:
-    """Return the trace fields that describe a datagram or a `SendMessage` message.
-
-    `method` is the name of the state machine's method that receives the data, and `args[0]` is the
-    data.
-    """
+    """Return the trace fields that describe a datagram or a `SendMessage` message."""
     if method != "receive_message":
         return packet(args[0])
     try:

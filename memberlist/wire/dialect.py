@@ -69,11 +69,7 @@ def encode_raw(value: bytes) -> bytes:
 
 
 def encode_uint(value: int) -> bytes:
-    """Encode an integer, 0 to 2**64 - 1, in its shortest form.
-
-    Raises:
-        ValueError: The value is negative or too large.
-    """
+    """Encode an integer, 0 to 2**64 - 1, in its shortest form."""
     if 0 <= value < 128:
         return _FIXINT[value]
     if U16_MAX < value <= U32_MAX:  # the usual range of sequence numbers
@@ -93,10 +89,7 @@ def encode_text(value: str) -> bytes:
 def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
     """Decode the msgpack map at the start of `data`; nil is decoded as an empty map.
 
-    Args:
-        data: The encoded map, which may have at most `MESSAGE_SIZE_MAX` bytes.
-        exact: Whether to reject bytes after the map. If false, those bytes are ignored, as in
-            HashiCorp's memberlist.
+    Unless `exact` is true, bytes after the map are ignored, as in HashiCorp's memberlist.
 
     Raises:
         DecodeError: `data` is too long (reason `too-large`) or is invalid (reason `malformed`).
@@ -125,11 +118,7 @@ def decode_fields(data: bytes, *, exact: bool = False) -> Fields:
 
 
 def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
-    """Return the value of an integer field, or 0 if the field is missing or nil.
-
-    Raises:
-        DecodeError: The value is not an integer between 0 and `maximum` (reason `bad-field`).
-    """
+    """Return the value of an integer field, or 0 if the field is missing or nil."""
     value = fields.get(key)
     if type(value) is int and 0 <= value <= maximum:
         return value
@@ -141,11 +130,7 @@ def take_uint(fields: Fields, key: bytes, maximum: int) -> int:
 
 
 def take_raw(fields: Fields, key: bytes) -> bytes:
-    """Return a bytes field; empty if it is missing or nil.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a bytes field; empty if it is missing or nil."""
     value = fields.get(key)
     if type(value) is bytes:
         return value
@@ -157,20 +142,12 @@ def take_raw(fields: Fields, key: bytes) -> bytes:
 
 
 def take_text(fields: Fields, key: bytes) -> str:
-    """Return a text field, with surrogate escapes for bytes that are not UTF-8.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a text field, with surrogate escapes for bytes that are not UTF-8."""
     return take_raw(fields, key).decode("utf-8", "surrogateescape")
 
 
 def take_bool(fields: Fields, key: bytes) -> bool:
-    """Return a bool field; False if it is missing or nil.
-
-    Raises:
-        DecodeError: The value has the wrong type (reason `bad-field`).
-    """
+    """Return a bool field; False if it is missing or nil."""
     value = fields.get(key)
     if value is None or type(value) is bool:
         return bool(value)

@@ -93,10 +93,7 @@ def read_canonical_entries(pieces: Iterable[bytes]) -> dict[bytes, Node]:
 
 @lru_cache(maxsize=_LAYOUTS_MAX)
 def _layout(size: int, form: int, name_key_at: int) -> _Layout | None:
-    """Return the field positions of a push/pull entry, for the fast decoder.
-
-    Return None if the arguments do not describe a canonical entry, which is the only encoding that
-    the fast decoder supports (see the module docstring).
+    """Return the field positions of a canonical push/pull entry, or None for any other.
 
     Args:
         size: The size of the entry without `NODE_STATE_PREFIX`.
@@ -138,12 +135,9 @@ def _raw_of_size(total: int) -> tuple[bytes, int]:
 
 @lru_cache(maxsize=MEMO_SIZE)
 def _read_tail(tail: bytes) -> tuple[int, NodeState, bytes, bytes] | None:
-    """Decode the fields that follow the name in a push/pull entry.
+    """Return `(port, state, versions, alive_tail)` of a canonical entry's last fields, or None.
 
-    Return `(port, state, versions, alive_tail)`. `versions` holds the member's protocol versions.
     `alive_tail` is the encoded port and versions, which form the last bytes of an alive message.
-    Return None if a key is not at its expected position, if the port is below 256, or if the state
-    is unknown.
     """
     port_key, port, state_key, state, versions_key, versions = _TAIL.unpack(tail)
     if (port_key, state_key, versions_key) != _TAIL_KEYS or port < 256 or state > LEFT:

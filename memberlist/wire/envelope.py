@@ -40,7 +40,6 @@ class Chunk:
         attempt: The number of earlier transmissions of the request; 0 for the first transmission.
         index: The position of this chunk, from 0.
         count: The total number of chunks in the request or response.
-        data: The bytes of this chunk.
     """
 
     exchange: int

@@ -103,24 +103,10 @@ class PacketCodec:
         entropy: Callable[[int], bytes],
         limits: PacketLimits,
     ) -> None:
-        """Initialise the codec.
+        """Initialise the codec. The settings have the meanings of their fields in `Config`.
 
-        Args:
-            label: The cluster's label, at most `LABEL_SIZE_MAX` bytes; empty if there is no label.
-            label_check_skipped: Whether a proxy removes the label from incoming packets. If so, a
-                packet that still has a label is rejected.
-            keyring: The encryption keys, which may change at any time. None or empty means that
-                encryption is off.
-            verify_incoming: Whether to reject unencrypted packets if the keyring is not empty.
-            verify_outgoing: Whether to encrypt outgoing packets if the keyring is not empty.
-            encryption_version: The encryption version for outgoing packets: 0 or 1.
-            compression: Whether to compress a message if that makes it smaller.
-            compression_size_min: The minimum size of a message to compress, in bytes.
-            entropy: A function that returns the requested number of random bytes, for nonces.
-            limits: Limits on a packet's decoded contents.
-
-        Raises:
-            ValueError: The label is too long, or there is no such encryption version.
+        The keys in `keyring` may change at any time, and encryption is off while there are none.
+        `entropy` returns the requested number of random bytes, for nonces.
         """
         if encryption_version not in ENCRYPTION_OVERHEAD:
             raise ValueError(f"encryption_version must be 0 or 1, not {encryption_version}")
@@ -169,9 +155,6 @@ class PacketCodec:
         Return the inner messages, and the number of inner messages that were skipped because they
         were empty or truncated.
 
-        Args:
-            message: A message whose type byte is `COMPOUND` or `COMPRESS`.
-
         Raises:
             DecodeError: A compound or compressed message is invalid (`truncated`, `malformed`,
                 `bad-field` or `bad-compression`), or a limit is exceeded (`too-deep`,
@@ -184,11 +167,8 @@ class PacketCodec:
     def seal(self, message: bytes, crc: bool) -> bytes:
         """Return `message` as a datagram: compressed, encrypted and labelled as configured.
 
-        The datagram is at most `overhead` bytes longer than `message`.
-
-        Args:
-            message: The message, including its type byte.
-            crc: Whether the receiver is known to support a checksum.
+        The datagram is at most `overhead` bytes longer than `message`. `crc` says that the receiver
+        is known to support a checksum.
         """
         return self.wrap(self.compress(message), crc)
 
@@ -244,11 +224,7 @@ class _Unfolding:
         self._budget = limits.decompressed_size
 
     def unfold(self, message: bytes, depth: int) -> None:
-        """Unpack a compound or compressed message, and append its messages to `parts`.
-
-        Such messages can be nested. `depth` is the maximum nesting depth, where `message` itself
-        counts as one level.
-        """
+        """Unpack a compound or compressed message, and append its messages to `parts`."""
         if depth <= 0:
             raise DecodeError("too-deep", "compound or compressed messages are nested too deeply")
         inner: Sequence[bytes]

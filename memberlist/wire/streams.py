@@ -151,17 +151,9 @@ class StreamDecoder:
     ) -> None:
         """Initialise a decoder for the bytes that this member receives on one stream.
 
-        Args:
-            label: The cluster's label; empty if there is no label.
-            label_check_skipped: Whether a proxy removes the label from incoming streams. If so, a
-                stream that still has a label is rejected.
-            keyring: The encryption keys, which may change at any time. None or empty means that
-                encryption is off.
-            verify_incoming: Whether to reject an unencrypted stream if the keyring is not empty.
-            reply: Whether the decoder reads the response on a stream that this member opened. A
-                response has no label header, but the label is still part of the associated data
-                that encryption authenticates.
-            limits: The size limits for this direction.
+        `reply` says that this member opened the stream. A response has no label header, but the
+        label is still part of the associated data that encryption authenticates. The other settings
+        are as for `PacketCodec`.
         """
         self._label = label
         self._label_check_skipped = label_check_skipped
@@ -395,12 +387,9 @@ class StreamDecoder:
         self._spend(size)
 
     def _read_pieces(self, pieces: list[bytes], known: list[Node | None]) -> int:
-        """Add the member records of `pieces` to the message; return the number of pieces consumed.
+        """Add the records of the leading `pieces` that are whole entries; return their number.
 
-        The pieces result from splitting the buffer at `NODE_STATE_PREFIX`, so each piece is
-        normally one push/pull entry. `known[i]` is the already decoded member record for
-        `pieces[i]`, or None if that piece must still be decoded. Reading stops at the first piece
-        that is too large or is not a whole push/pull entry.
+        `known[i]` is the already decoded record of `pieces[i]`, or None.
         """
         append = self._nodes.append
         for place, node in enumerate(known):
@@ -570,17 +559,8 @@ def seal_stream(
 ) -> bytes:
     """Return the bytes to send on a stream: `message`, compressed and encrypted as requested.
 
-    Args:
-        message: The message, including its type byte.
-        label: The cluster's label; empty if there is no label.
-        keyring: The encryption keys. None or an empty keyring means that encryption is off.
-        verify_outgoing: Whether to encrypt the message if the keyring is not empty.
-        encryption_version: The encryption version: 0 (padded) or 1 (not padded).
-        compression: Whether to compress. As in HashiCorp's memberlist, the message is compressed
-            even if the result is longer.
-        entropy: A function that returns the requested number of random bytes, for nonces.
-        reply: Whether `message` is the response on a stream that the peer opened. A response has no
-            label header.
+    As in HashiCorp's memberlist, the message is compressed even if the result is longer. A `reply`,
+    on a stream that the peer opened, has no label header.
     """
     if compression:
         message = encode_compressed(message)
