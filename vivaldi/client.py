@@ -181,10 +181,7 @@ class Client:
             raise InvalidCoordinate(Rejection.MALFORMED) from error
 
     def _check_space(self, other: Coordinate) -> None:
-        """Check that `other` has this client's coordinate space name and number of dimensions.
-
-        Raise `InvalidCoordinate` if either differs.
-        """
+        """Check that `other` has this client's coordinate space name and number of dimensions."""
         if other.space != self._space:
             raise InvalidCoordinate(Rejection.SPACE)
         if len(other.vector) != self._dimensions:
@@ -206,10 +203,7 @@ class Client:
         self._rule.replace(coordinate)
 
     def _check_own(self, own: Coordinate, check_fields: Callable[[Coordinate], None]) -> None:
-        """Validate a new local coordinate.
-
-        If the coordinate is invalid, count the rejection in `stats` and raise `InvalidCoordinate`.
-        """
+        """Validate a new local coordinate."""
         try:
             self._check_space(own)
             check_fields(own)

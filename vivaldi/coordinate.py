@@ -42,10 +42,7 @@ _SERF_LAYOUT = Struct(">" + "".join(f"{len(prefix)}sd" for prefix in _SERF_PREFI
 
 
 def check_coordinate(value: object, what: str) -> None:
-    """Raise `TypeError` unless `value` is a `Coordinate`.
-
-    `what` is the argument name to show in the error message.
-    """
+    """Raise `TypeError` unless `value` is a `Coordinate`."""
     if not isinstance(value, Coordinate):
         raise TypeError(f"{what} must be a Coordinate, not {type(value).__name__}")
 
@@ -272,12 +269,7 @@ class Coordinate:
 
 
 def number(value: object, field: str) -> float:
-    """Convert `value`, a field of decoded JSON or msgpack, to a float.
-
-    Raises:
-        DecodeError: `value` is not a number, or is too large for a float. The error message names
-            `field`.
-    """
+    """Convert `value`, a field of decoded JSON or msgpack, to a float."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise DecodeError(f"{field} is not a number")
     try:

@@ -128,11 +128,7 @@ def _read_filled(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
 
 
 def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[str, ...]]:
-    """Parse a table of numbers, and return its rows and node names.
-
-    Each possible column separator is tried with both a decimal point and a decimal comma. Raise
-    `ValueError` if no attempt succeeds, or if two successful attempts give different rows.
-    """
+    """Parse a table of numbers, and return its rows and node names."""
     found: list[tuple[list[_Row], tuple[str, ...]]] = []
     faults: list[ValueError] = []
     for separator, decimal in product(_separators(lines), ".,"):
@@ -227,10 +223,7 @@ def _header(table: _Cells, decimal: str) -> list[str] | None:
 
 
 def _is_number(cell: str, decimal: str) -> bool:
-    """Return whether a table cell holds a number or a missing-value marker, rather than a name.
-
-    `decimal` is the decimal separator: "." or ",".
-    """
+    """Return whether a table cell holds a number or a missing-value marker, rather than a name."""
     return cell.lower() in _MISSING or _NUMBERS[decimal].fullmatch(cell) is not None
 
 

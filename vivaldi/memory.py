@@ -101,20 +101,7 @@ def _round_trips(pair: object) -> tuple[str, tuple[float, ...]]:
 
 
 def aged(memory: Memory, *, age: float, error_max: float) -> Memory:
-    """Return a copy of the saved state `memory`, adjusted for its age.
-
-    The copy's error estimate starts as the saved estimate or `ERROR_RESTORED_MIN`, whichever is
-    greater. `ERROR_PER_HOUR` is added for each hour of `age`, and the sum is capped at `error_max`.
-    The round trip times are dropped if `age` exceeds `ROUND_TRIPS_AGE_MAX`.
-
-    Args:
-        memory: The exported state.
-        age: Seconds since the export; >= 0.
-        error_max: The upper bound of the returned coordinate's error estimate.
-
-    Raises:
-        ValueError: `age` is negative or not finite.
-    """
+    """Return a copy of the saved state `memory`, adjusted for its `age` in seconds."""
     if not isinstance(age, (int, float)):
         raise TypeError(f"age must be a number of seconds, not {type(age).__name__}")
     if not (isfinite(age) and age >= 0.0):

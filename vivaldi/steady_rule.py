@@ -167,10 +167,7 @@ farther from the origin than this distance.
 
 
 def check_ranges(other: Coordinate, config: Config) -> None:
-    """Raise `InvalidCoordinate` if a field of `other` is not finite or is out of range.
-
-    The limits are derived from `config.rtt_max` and `config.error_max`.
-    """
+    """Raise `InvalidCoordinate` if a field of `other` is not finite or is out of range."""
     longest = config.rtt_max
     if not other.is_finite:
         raise InvalidCoordinate(Rejection.NOT_FINITE)
@@ -189,10 +186,6 @@ class SteadyRule:
 
     RTT samples move an internal coordinate, the working coordinate. Peers receive the smoothed
     coordinate, which is a moving average of the working coordinate.
-
-    Attributes:
-        coordinate: The smoothed coordinate, which is sent to peers.
-        filters: The recent round trip times of each peer.
     """
 
     def __init__(self, config: Config, rng: Random, stats: Stats) -> None:
@@ -293,12 +286,9 @@ class SteadyRule:
     def _pull(self, outlying: float, larger: float) -> float:
         """Return the factor for the correction that keeps the coordinates centred on the origin.
 
-        The caller multiplies the peer's position by this factor, and subtracts the product from the
-        local position. The subtraction keeps the centroid of all nodes near the origin.
-
-        Args:
-            outlying: The peer's distance from the origin, in seconds.
-            larger: The larger of the measured and the estimated round trip time, in seconds.
+        The caller subtracts the peer's position, times this factor, from the local position.
+        `outlying` is the peer's distance from the origin, and `larger` is the larger of the
+        measured and the estimated round trip time.
         """
         pull = self._centring
         if self._error < SETTLED:
@@ -345,11 +335,7 @@ class SteadyRule:
         return (step if step < self._step_max else self._step_max), trust
 
     def _publish(self) -> Coordinate:
-        """Move the smoothed coordinate towards the working coordinate, and return the result.
-
-        Peers receive the smoothed coordinate, `coordinate`. The working coordinate, `working`, is
-        unsmoothed.
-        """
+        """Move the smoothed coordinate towards the working coordinate, and return the result."""
         config = self._config
         error = self._error
         vector, height = self._vector, self._height

@@ -205,11 +205,7 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
 
 
 def _check_milliseconds(rows: Sequence[Sequence[float]]) -> None:
-    """Reject a matrix whose unit is probably not milliseconds.
-
-    A matrix is rejected if all its values are below 1, or if their median is above 3000. Only
-    positive values outside the diagonal count.
-    """
+    """Reject a matrix whose unit is probably not milliseconds."""
     times = [x for i, row in enumerate(rows) for j, x in enumerate(row) if i != j and x > 0.0]
     if not times:
         return
