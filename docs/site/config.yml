@@ -9,18 +9,25 @@ use_directory_urls: false
 nav:
   - Overview: index.md
   - contents.md
-  - The toolkit:
+  - From tutorial to production:
       - tutorial/toolkit.md
-      - how-to/discover-services.md
       - how-to/asyncio-service.md
+      - how-to/remote-clients.md
+      - operations/deploy.md
+      - operations/recover.md
+  - More guides:
+      - how-to/install.md
       - how-to/web-server.md
       - how-to/threaded-service.md
-      - how-to/gossip.md
       - how-to/recipes.md
       - reference/locks.md
+      - reference/errors.md
+      - how-to/gossip.md
+      - how-to/discover-services.md
+      - how-to/driver.md
       - how-to/simulators.md
+      - how-to/testing.md
       - examples/index.md
-      - how-to/install.md
   - Concepts:
       - concepts/architecture.md
       - concepts/contract.md
@@ -49,29 +56,24 @@ nav:
       - vivaldi guide: vivaldi/index.md
       - API: [api/vivaldi*]
   - The glue:
-      - how-to/driver.md
       - API: [api/shoal.drivers*, api/shoal.disk*, api/shoal.serf*, api/shoal.metrics*, api/coordinator*]
   - Operations:
-      - operations/deploy.md
       - operations/monitoring.md
       - operations/security.md
       - operations/upgrade.md
-      - operations/recover.md
       - operations/*
       - reference/old-releases.md
   - The runtime:
       - Overview: concepts/runtime.md
-      - Tutorial: [tutorial/*]
       - How-to guides:
           - how-to/connect.md
           - how-to/replicated-objects.md
           - how-to/membership.md
           - how-to/frameworks.md
-          - how-to/testing.md
           - how-to/test-servers.md
           - how-to/*
       - Servers: [servers/*, reference/*-settings.md]
-      - Reference: [reference/errors.md, reference/*]
+      - Reference: [reference/*]
       - Performance: concepts/runtime-performance.md
       - API: [api/*]
   - Project: [project/*]

@@ -1,6 +1,7 @@
 """The README's and the tutorial's programs and commands run as written."""
 
 import re
+import shutil
 import sys
 from contextlib import ExitStack
 from itertools import dropwhile
@@ -17,17 +18,19 @@ from tests.runtime.portable.helpers import (
     shoal_commands,
 )
 from tests.support.ports import free_port
+from tests.support.source import ROOT
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+RUNTIME = "concepts/runtime.md"
 
 
 @pytest.mark.parametrize(
     "path",
     [
         "../README.md",
-        "concepts/runtime.md",
-        "tutorial/1-store.md",
+        RUNTIME,
         "how-to/membership.md",
         "reference/errors.md",
     ],
@@ -47,8 +50,8 @@ def test_programs_print_the_output_shown(path, tmp_path):
 
 def test_the_cluster_survives_its_leader(tmp_path):
     free = FreeAddresses()
-    *serve, get, members = (free(line).split() for line in shoal_commands("tutorial/2-cluster.md"))
-    (client,) = map(free, blocks("tutorial/2-cluster.md", "python"))
+    *serve, get, members = (free(line).split() for line in shoal_commands(RUNTIME))
+    *_, client = map(free, blocks(RUNTIME, "python"))
     commands = {words[words.index("--name") + 1]: words for words in serve}
     with ExitStack() as stack:
 
@@ -72,8 +75,8 @@ def test_the_cluster_survives_its_leader(tmp_path):
 
 
 def test_another_cron_continues_the_count(tmp_path):
-    (tmp_path / "cron.py").write_text(blocks("tutorial/3-leader.md", "python")[0])
-    lines = re.findall(r"^\$ python (.*)$", page("tutorial/3-leader.md"), re.MULTILINE)
+    shutil.copy(ROOT / "examples/runtime/cron.py", tmp_path)
+    lines = re.findall(r"^\$ python (.*)$", page(RUNTIME), re.MULTILINE)
 
     def runs(*processes):
         return [int(n) for each in processes for n in re.findall(r"does run (\d+),", each.output())]
@@ -92,27 +95,34 @@ def test_another_cron_continues_the_count(tmp_path):
     assert len(set(runs(*crons))) == len(runs(*crons))
 
 
-@pytest.mark.parametrize("fixed", [False, True])
-def test_the_simulated_test_fails_until_the_bug_is_fixed(fixed, tmp_path):
-    program, test, fix = blocks("tutorial/4-testing.md", "python")
-    (tmp_path / "invoices.py").write_text(fix if fixed else program)
-    (tmp_path / "test_invoices.py").write_text(test)
-
-    command = [sys.executable, "-m", "pytest", "test_invoices.py"]
-    done = run(command, tmp_path, env=ENVIRONMENT | {"SHOAL_SEEDS": "3"})
-
-    expected = ["1 passed"] if fixed else ["more than once", "Repeat it", "Faults", "What happened"]
-    assert [text for text in expected if text not in done.stdout] == [], done.stdout
-
-
-def test_the_toolkits_service_runs_alone_and_recovers_on_udp(tmp_path):
+def test_the_toolkits_service_runs_alone_and_recovers_in_three_processes(tmp_path, monkeypatch):
     application, alone, _, serve, client = blocks("tutorial/toolkit.md", "python")
     shown = blocks("tutorial/toolkit.md", "text")
-    serve = serve.replace("while True:", "print('listening', flush=True)\nwhile True:")
     (tmp_path / "booking.py").write_text(application)
+    monkeypatch.setitem(ENVIRONMENT, "KEY", "5e" * 32)
+    commands = re.findall(r"`python serve\.py (\w \d+)`", page("tutorial/toolkit.md"))
 
     assert python(tmp_path, "-c", alone) == shown[0]
     for expected in shown[1], shown[1].replace("reserved", "taken"):
+        ports = {f"{first}00{last}": str(free_port()) for first in "78" for last in "123"}
+        server, caller, *arguments = (
+            re.sub(r"[78]00\d", lambda found, ports=ports: ports[found[0]], text)
+            for text in (serve, client, *commands)
+        )
+        with ExitStack() as stack:
+            servers = [Background(tmp_path, "-c", server, *each.split()) for each in arguments]
+            for process in [*map(stack.enter_context, servers)]:
+                process.wait_for("caught up")
+            assert python(tmp_path, "-c", caller) == expected
+
+
+def test_the_driver_on_udp_serves_and_recovers(tmp_path):
+    serve, client = (each for each in blocks("how-to/driver.md", "python") if "udp" in each)
+    shown = blocks("how-to/driver.md", "text")[0]
+    serve = serve.replace("while True:", "print('listening', flush=True)\nwhile True:")
+    (tmp_path / "booking.py").write_text(blocks("tutorial/toolkit.md", "python")[0])
+
+    for expected in shown, shown.replace("reserved", "taken"):
         # Each run has new ports, because Wine can leak the socket of a killed process.
         ports = {id_: free_port() for id_ in (7001, 7002, 7003)}
         server, caller = (

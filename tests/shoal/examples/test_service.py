@@ -1,4 +1,4 @@
-"""The guide to `RaftDriver`, and the operations of its example, on real sockets."""
+"""The operations of `examples/service`, on real sockets."""
 
 import asyncio
 import os
@@ -8,102 +8,25 @@ import socket
 import subprocess
 import sys
 from contextlib import aclosing, suppress
-from functools import partial
 
 import pytest
 
 import kvstore as kv
 from examples.service.client import Client
-from raft import LeaderChanged
 from raft.sessions import CommandFailed
 from raft.statemachine.replicated.backups import read_backup
 from tests.manual import ROOT, blocks
-from tests.support import raft_drivers
-from tests.support.ports import free_port
 from tests.support.releases import unpack
 from tests.support.service import CLIENT, ENVIRONMENT, Servers, three_ports
+from tests.support.tcp_transports import keyed, running, until
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 GUIDE = "how-to/asyncio-service.md"
 
 
-@pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1, 2])
-def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
-    [total, *_] = blocks("../raft/README.md", "python")
-    (tmp_path / "total.py").write_text(total, encoding="utf-8")
-    script = [each for each in blocks(GUIDE, "python") if "asyncio.run(" in each][number]
-    port = three_ports()
-    script = re.sub(r"794(\d)", lambda found: str(port - 1 + int(found[1])), script)
-    command = [sys.executable, "-W", "error", "-c", script]
-
-    output = subprocess.check_output(command, cwd=tmp_path, env=ENVIRONMENT, text=True, timeout=60)
-
-    assert output == blocks(GUIDE, "text")[number]
-
-
-def test_the_client_of_the_guide_writes_and_reads_through_a_follower():
-    aiohttp = pytest.importorskip("aiohttp")
-    test_utils = pytest.importorskip("aiohttp.test_utils")
-
-    def run(marker, scope):
-        exec(next(each for each in blocks(GUIDE, "python") if marker in each), scope)
-        return scope
-
-    def endpoint(server):
-        scope, app = run("POST /execute", {"server": server}), aiohttp.web.Application()
-        for route in "execute", "query":
-            app.router.add_post(f"/{route}", scope[route])
-        return test_utils.TestServer(app)
-
-    async def main():
-        async with raft_drivers.Servers(kv.Replica) as servers, aiohttp.ClientSession() as http:
-            _, *followers = await servers.form()
-            urls = {}
-            for name in followers:
-                site = await servers.enter_async_context(endpoint(servers[name]))
-                urls[name] = f"http://127.0.0.1:{site.port}"
-            scope = run("def read_visits", run("def count_visit", {"urls": urls, "http": http}))
-            assert await scope["read_visits"]() == b"0"
-            async with scope["client"]:
-                assert await scope["count_visit"]() == b"1"
-            await servers.stop(followers[0])
-            assert await scope["read_visits"]() == b"1"
-
-    asyncio.run(main())
-
-
-def test_the_transport_of_the_guide_forms_a_cluster(tmp_path, monkeypatch):
-    aiohttp = pytest.importorskip("aiohttp")
-    test_utils = pytest.importorskip("aiohttp.test_utils")
-    code = next(each for each in blocks(GUIDE, "python") if "CallTransport(" in each)
-    monkeypatch.chdir(tmp_path)
-    ports = {name: free_port() for name in "ab"}
-    urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
-    elected = asyncio.Event()
-
-    def on_event(event):
-        if isinstance(event, LeaderChanged) and event.leader:
-            elected.set()
-
-    async def serve(name):
-        exec(code, scope := {"urls": urls, "Total": raft_drivers.Total})
-        scope["RaftDriver"] = partial(scope["RaftDriver"], on_event=on_event)
-        app = aiohttp.web.Application()
-        app.router.add_post("/raft", scope["handle"])
-        endpoint = test_utils.TestServer(app, port=ports[name])
-        async with endpoint, aiohttp.ClientSession() as scope["session"]:
-            await scope["serve"](name, elected)
-
-    async def main():
-        await asyncio.wait_for(asyncio.gather(*map(serve, ports)), 30)
-
-    asyncio.run(main())
-    assert elected.is_set()
-
-
 def test_the_commands_of_the_guide_run(tmp_path):
-    [script], ports = blocks(GUIDE, "bash"), {n: three_ports() for n in "123"}
+    [*_, script], ports = blocks(GUIDE, "bash"), {n: three_ports() for n in "123"}
     # First, because the pattern also matches a free port such as 17302.
     script = re.sub(r"7(\d)02", lambda found: str(ports[found[1]] + 2), script)
     script = script.replace("7${n}00", "${ports[$n]}")
@@ -192,6 +115,28 @@ def test_ctrl_c_prints_no_traceback(tmp_path, capfd):
     log = capfd.readouterr().err
     assert "a: stopped" in log
     assert "Traceback" not in log
+
+
+def test_only_the_servers_certificate_opens_the_port_of_raft(tmp_path):
+    async def is_admitted(**security):
+        async with running("x", addresses, **security) as peer:
+            peer.send("a", b"")
+            link = peer._links["a"]
+            await until(lambda: link.is_ready or link.is_closed)
+            return link.is_ready
+
+    def files(role):
+        return secrets / "server.crt", secrets / f"{role}.crt", secrets / f"{role}.key"
+
+    with Servers(tmp_path) as servers:
+        servers.start("a", "--expect=1")
+        servers.wait_for_voters("a")
+        addresses = {"a": ("127.0.0.1", servers.ports["a"] + 1), "x": ("127.0.0.1", 0)}
+        secrets = tmp_path / "secrets"
+
+        assert asyncio.run(is_admitted(tls=files("server")))
+        assert not asyncio.run(is_admitted(tls=files("client")))
+        assert not asyncio.run(is_admitted(**keyed((secrets / "gossip").read_bytes())))
 
 
 def test_the_service_limits_its_store(tmp_path):

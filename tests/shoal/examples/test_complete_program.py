@@ -1,0 +1,252 @@
+"""The asyncio guide's complete program, its remote client and its deployment, as written."""
+
+import asyncio
+import logging
+import re
+import runpy
+import shlex
+import shutil
+import ssl
+import subprocess
+import sys
+from datetime import datetime
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+
+import kvstore as kv
+import shoal
+from raft.statemachine import MemoryStorage
+from raft.statemachine.replicated.backups import read_backup
+from shoal.drivers import RaftDriver
+from tests.manual import blocks
+from tests.support.guide_service import CLIENTS, GUIDE, Service, block
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+COUNT = block(CLIENTS, "python client.py", "bash")
+
+
+def reports(service, names):
+    """Return `(time, server, token, is_saved)` for each line about a report, in order of time."""
+    lines = r"(?m)^(.*) INFO report (\d+) (begins|is saved)$"
+    found = [
+        (datetime.fromisoformat(time), int(token), step == "is saved", name)
+        for name in names
+        for time, token, step in re.findall(lines, service.log(name))
+    ]
+    return [(time, name, token, is_saved) for time, token, is_saved, name in sorted(found)]
+
+
+def next_report(service, names):
+    """Wait until one of these servers begins a report, and return its line."""
+    known = reports(service, names)
+    return wait_until(
+        lambda: next((it for it in reports(service, names) if it not in known and not it[3]), None),
+        lambda: "".join(map(service.log, names)),
+    )
+
+
+def stop_the_holder(service):
+    """Send SIGTERM in a report, which must be saved before the lock passes on."""
+    _, holder, token, _ = next_report(service, "abc")
+    service.processes[holder].terminate()
+    assert f"report {token} is saved" not in service.log(holder)
+
+    service.stop(holder)
+
+    (saved,) = (it[0] for it in reports(service, holder) if it[2:] == (token, True))
+    began, *_ = wait_until(lambda: [it[0] for it in reports(service, "abc") if it[2] > token])
+    assert 0 <= (began - saved).total_seconds() < 9  # An expiry would take 10 s or more.
+    assert not re.search("Traceback|no report", service.log(holder))
+    return holder
+
+
+def leader(service, name):
+    return re.findall(r"the leader is '(\w)\.", service.log(name))[-1]
+
+
+def test_one_holder_at_a_time_through_sigterm_a_killed_leader_and_a_fourth_server(tmp_path):
+    with Service(tmp_path) as service:
+        for name in "abc":
+            service.start(name)
+        service.wait_until_ready(*"abc")
+
+        service.start(holder := stop_the_holder(service))
+        service.wait_until_ready(*"abc")
+
+        service.processes[killed := leader(service, holder)].kill()
+        survivors = sorted({*"abc"} - {killed})
+        wait_until(lambda: killed not in [leader(service, name) for name in survivors])
+        next_report(service, survivors)
+        service.start(killed)
+        service.wait_until_ready(*"abc")
+
+        service.start("d", "--join")
+        service.wait_until_ready("d")
+        wait_until(lambda: any(is_saved for *_, is_saved in reports(service, "d")))
+        assert re.search(r"the voters are \['a\S+ 'b\S+ 'c\S+ 'd\S+\]\n", service.log("a"))
+
+    for before, after in pairwise(reports(service, "abcd")):
+        assert after[1:3] == before[1:3] if after[3] else after[2] > before[2]
+    assert "Traceback" not in "".join(map(service.log, "abcd"))
+
+
+def test_sigterm_waits_for_a_job_that_outlasts_the_default_grace(tmp_path):
+    with Service(tmp_path) as service:
+        program = tmp_path / "server.py"
+        program.write_text(program.read_text().replace("sleep(2)", "sleep(7)"))
+        for name in "abc":
+            service.start(name)
+
+        stop_the_holder(service)
+
+
+def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
+    with Service(tmp_path) as service:
+        for name in "abc":
+            service.start(name, "--join")
+
+        wait_until(lambda: "WARNING no report: NoAnswer" in service.log("a"), timeout=60)
+
+        assert "the leader is" not in "".join(map(service.log, "abc"))
+        service.stop(*"abc")
+
+
+@pytest.mark.parametrize(
+    ("key", "address", "message"),
+    [
+        (None, "127.0.0.1:7100", "set KEY"),
+        ("", "127.0.0.1:7100", "set KEY"),
+        ("change-me", "127.0.0.1:7100", "set KEY"),
+        ("5e5e", "127.0.0.1:7100", "set KEY"),
+        ("5e" * 32, "127.0.0.1", "argument address: invalid"),
+        ("5e" * 32, "0.0.0.0:7100", "the others cannot reach the host '0.0.0.0'"),
+    ],
+)
+def test_a_slip_ends_the_program_with_its_cause(key, address, message, tmp_path):
+    environment = Service(tmp_path).environment | {"KEY": key}
+    done = subprocess.run(
+        [sys.executable, "server.py", "a", address, "127.0.0.1:7200"],
+        cwd=tmp_path,
+        env={name: value for name, value in environment.items() if value is not None},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+
+    assert done.returncode != 0
+    assert message in done.stderr.splitlines()[-1]
+
+
+def test_the_commands_of_the_guides_run_in_order(tmp_path):
+    pytest.importorskip("aiohttp")
+    start, inspect, add, retire, _ = blocks(GUIDE, "bash")
+    with Service(tmp_path, extended=True) as service:
+
+        def admin(name, request):
+            curl = f"curl --silent --unix-socket data/{name}/admin.sock -X %s localhost%s"
+            return service.shell(curl % tuple(request.split()))
+
+        def limits():
+            service.shell(inspect)
+            replica, data = kv.Replica(), (tmp_path / "backup").read_bytes()
+            replica.restore_chunks(read_backup(iter([data]))[1])
+            return replica.store.config.history_bytes, replica.store.quota()
+
+        assert service.shell(start + add) == "ready\nready\n"
+        assert service.shell(COUNT) == blocks(CLIENTS, "text")[0]
+        wait_until(lambda: "voters=('a', 'b', 'c', 'd')" in service.shell(inspect))
+        wait_until(lambda: limits() == (16 << 20, (None, 256 << 20)), timeout=60)
+        name = re.search(r"leader='(\w)'", admin("a", "GET /status"))[1]
+        for action, is_held in ("hold", True), ("release", False):
+            assert admin(name, f"POST /versions/{action}") == "ok\n"
+            assert f"versions_held={is_held}" in admin(name, "GET /status")
+        assert "must name exactly one of the members" in admin("a", "POST /remove/z")
+        assert admin("a", "GET /retire") == "unknown request\n"
+        assert service.shell(retire) == "ok\n"
+        wait_until(lambda: "voters=('a', 'b', 'c')" in admin("a", "GET /status"))
+
+
+def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, monkeypatch):
+    aiohttp = pytest.importorskip("aiohttp")
+    monkeypatch.chdir(tmp_path)
+    exec(block(CLIENTS, "def read_visits"), reader := {})
+
+    async def read():
+        async with runpy.run_path("client.py")["open_session"]() as http:
+            return await reader["read_visits"](http, urls)
+
+    async def call_without_a_certificate():
+        tls = ssl.create_default_context(cafile="server.crt")
+        tls.check_hostname = False
+        async with aiohttp.ClientSession() as http:
+            await http.post(f"{urls['a']}/query", ssl=tls)
+
+    with Service(tmp_path, extended=True) as service:
+        urls = {name: f"https://127.0.0.1:{service.ports[name] + 3}" for name in "abc"}
+        for name in "abc":
+            service.start(name)
+        service.wait_until_ready(*"abc")
+        with pytest.raises(aiohttp.ClientConnectionError):
+            asyncio.run(call_without_a_certificate())
+        assert asyncio.run(read()) == 0
+        assert service.shell(COUNT) == "visit 1\n"
+
+        service.processes["a"].kill()
+        service.processes["a"].wait()
+        assert service.shell(COUNT) == "visit 2\n"
+        assert asyncio.run(read()) == 2
+
+        shutil.rmtree("data/a")
+        service.start("a", "--join")
+        service.wait_until_ready("a")
+        service.shell(block(GUIDE, "localhost/backup", "bash"))
+        assert service.shell(COUNT) == "visit 3\n"
+
+        service.stop(*"abc")
+        shutil.rmtree("data")
+        for name in "abc":
+            service.start(name, "--restore", "backup")
+        service.wait_until_ready(*"abc")
+        assert service.shell(COUNT) == "visit 3\n"
+
+
+def test_the_systemd_unit_starts_the_program(tmp_path):
+    settings, unit = (
+        dict(re.findall(r"(?m)^(\w+)=(.*)$", text))
+        for text in blocks("operations/deploy.md", "ini")
+    )
+    command = unit["ExecStart"].replace("$ARGUMENTS", settings["ARGUMENTS"])
+    command = command.replace("/opt/reports/bin/python", shlex.quote(sys.executable))
+    command = re.sub(r"10\.0\.0\.(\d):7100", r"127.0.0.1:7\g<1>00", command)
+    with Service(tmp_path) as service:
+        service.shell(f"{command.replace('/opt/reports/', '')} &")
+        service.start("b")
+        service.start("c")
+
+        service.wait_until_ready(*"abc")
+
+    grace = re.search(r"grace=(\d+)", block(GUIDE, "asyncio.run("))[1]
+    assert int(unit["TimeoutStopSec"]) > 2 * int(grace)
+
+
+def test_a_payment_whose_result_is_lost_is_recorded_once():
+    exec(block(GUIDE, "def pay"), guide := {"shoal": shoal, "logging": logging})
+    results = []
+
+    async def main():
+        async def transact(*operations, when):
+            results.append(bool(await store.transact(*operations, when=when)))
+            if len(results) == 1:
+                raise shoal.OutcomeUnknown("the result was lost")
+
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        async with server, shoal.DriverCoordinator(server) as store:
+            await guide["pay"](SimpleNamespace(transact=transact), "17", b"5")
+            return (await store.get("payments/17")).value
+
+    assert asyncio.run(main()) == b"5"
+    assert results == [True, False]
