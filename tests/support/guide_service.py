@@ -14,6 +14,8 @@ from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
 
 GUIDE, CLIENTS = "how-to/asyncio-service.md", "how-to/remote-clients.md"
+#: How a guide tells its reader to add a module to the program.
+STEPS = r"add `(from (\w+) import \w+)`\..* add the line `(.*?)` after the line `(.*?)`"
 
 
 def block(path, marker, language="python"):
@@ -39,10 +41,7 @@ class Service(ExitStack):
         program = block(GUIDE, "asyncio.run(")
         if extended:
             for path in GUIDE, CLIENTS:
-                steps = (
-                    r"add `(from (\w+) import \w+)`\..* add the line `(.*?)` after the line `(.*?)`"
-                )
-                statement, module, line, after = re.search(steps, page(path)).groups()
+                statement, module, line, after = re.search(STEPS, page(path)).groups()
                 (folder / f"{module}.py").write_text(block(path, "@asynccontextmanager"))
                 program = program.replace(f" {after}\n", f" {after}\n        {line}\n")
                 program = f"{statement}\n{program}"

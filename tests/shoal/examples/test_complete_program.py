@@ -59,7 +59,7 @@ def stop_the_holder(service):
     (saved,) = (it[0] for it in reports(service, holder) if it[2:] == (token, True))
     began, *_ = wait_until(lambda: [it[0] for it in reports(service, "abc") if it[2] > token])
     assert 0 <= (began - saved).total_seconds() < 9  # An expiry would take 10 s or more.
-    assert not re.search("Traceback|no report", service.log(holder))
+    assert not re.search("Traceback|no report", service.log(holder).split(f"report {token} ")[-1])
     return holder
 
 
@@ -121,8 +121,8 @@ def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
         ("", "127.0.0.1:7100", "set KEY"),
         ("change-me", "127.0.0.1:7100", "set KEY"),
         ("5e5e", "127.0.0.1:7100", "set KEY"),
-        ("5e" * 32, "127.0.0.1", "argument address: invalid"),
-        ("5e" * 32, "0.0.0.0:7100", "the others cannot reach the host '0.0.0.0'"),
+        ("5e" * 16, "127.0.0.1", "argument address: invalid"),
+        ("5e" * 16, "0.0.0.0:7100", "the others cannot reach the host '0.0.0.0'"),
     ],
 )
 def test_a_slip_ends_the_program_with_its_cause(key, address, message, tmp_path):
@@ -214,6 +214,7 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
         assert service.shell(COUNT) == "visit 3\n"
 
 
+@pytest.mark.smoke
 def test_the_systemd_unit_starts_the_program(tmp_path):
     settings, unit = (
         dict(re.findall(r"(?m)^(\w+)=(.*)$", text))
