@@ -97,6 +97,21 @@ for each in declared:
 END
 }
 
+# lowest_wheels PYTHON: raise each constraint on the standard input to its next version with a wheel.
+lowest_wheels() {
+  local name version
+  while IFS='=' read -r name _ version; do
+    # psycopg's compiled part is a package of its own.
+    "$1" -m pip index versions --only-binary=:all: --json "${name/psycopg/psycopg-binary}" | "$python" -c '
+import json, sys
+from packaging.version import Version
+
+name, lowest = sys.argv[1], Version(sys.argv[2])
+versions = map(Version, json.load(sys.stdin)["versions"])
+print(name, min(each for each in versions if each >= lowest), sep="==")' "$name" "$version"
+  done
+}
+
 # The supported versions of Python, oldest first.
 mapfile -t pythons < <(sed -nE 's/.*"Programming Language :: Python :: (3\.[0-9]+)".*/\1/p' \
   "$root/pyproject.toml")
