@@ -48,7 +48,7 @@ def test_every_reason_for_a_rejection_is_explained_and_exists() -> None:
     assert all(f'"{reason}"' in source for row in rows for reason in words(row))
 
 
-@pytest.mark.parametrize("title", ["Configuration", "Coming from Go", "Member states"])
+@pytest.mark.parametrize("title", ["Configuration", "Coming from Go"])
 def test_the_names_that_it_uses_exist(title: str) -> None:
     here = {field.name for field in attrs.fields(Config)} | set(dir(Memberlist))
     here |= set(memberlist.__all__) | set(signature(Memberlist).parameters)

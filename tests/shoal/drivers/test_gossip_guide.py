@@ -2,6 +2,8 @@
 
 import asyncio
 import re
+import subprocess
+import sys
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -20,7 +22,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/gossip.md"
-SOCKETS, ROUTE, DRIVER, HTTP, DISCOVER = blocks(GUIDE, "python")
+SOCKETS, ROUTE, DRIVER, HTTP, PROPERTY, DISCOVER = blocks(GUIDE, "python")
 PORTS = {"a": 8001, "b": 8002, "c": 8003}
 URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
 
@@ -145,7 +147,7 @@ def gossiping(program):
 @virtual
 async def test_a_member_on_http_has_joined_only_once_another_member_answers(cluster):
     async def start(name):
-        program = load(DRIVER + HTTP, name=name, session=session, urls=URLS)
+        program = load(DRIVER + HTTP, name=name, session=session, urls=URLS, secret=SECRET)
         route = web.post("/gossip", program["handle"])
         await stack.enter_async_context(serving(name, gossiping(program), route))
         return program["gossip"]
@@ -169,7 +171,9 @@ async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
     programs, hanging = {}, set()
     async with aiohttp.ClientSession() as session, AsyncExitStack() as stack:
         for name in URLS:
-            programs[name] = load(DRIVER + HTTP, name=name, session=session, urls=URLS)
+            programs[name] = load(
+                DRIVER + HTTP, name=name, session=session, urls=URLS, secret=SECRET
+            )
             route = web.post("/gossip", partial(handle, name))
             await stack.enter_async_context(serving(name, gossiping(programs[name]), route))
         a, b, c = (program["gossip"] for program in programs.values())
@@ -187,6 +191,20 @@ async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
         ]
         b.call(b.agent.leave)
         await until(lambda: b.agent.is_over and len(a.agent.members) == 1, timeout=20)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(
+    ("prefix", "verdict"), [("self.rng.randbytes(16)", "1 passed"), ("bytes(16)", "assert 1 == 2")]
+)
+def test_the_property_test_needs_unique_payloads(prefix, verdict, tmp_path):
+    source = PROPERTY.replace("self.rng.randbytes(16)", prefix)
+    (tmp_path / "test_invalidator.py").write_text(source)
+    command = [sys.executable, "-m", "pytest", "--hypothesis-seed=1"]
+
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert verdict in done.stdout
 
 
 @asynccontextmanager
