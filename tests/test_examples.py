@@ -65,6 +65,13 @@ def test_the_lock_ends_with_its_session():
     assert second == "done"
 
 
+@pytest.mark.smoke
+def test_a_holder_gives_up_at_its_deadline():
+    output = run("kvstore", "../lock_holder.py")
+
+    assert re.fullmatch(r"token: \d+\n.*without a renewal: None\n", output)
+
+
 @pytest.mark.real_time
 def test_racing_front_ends_sell_each_seat_once():
     output = subprocess.check_output([sys.executable, ROOT / "examples" / "booking.py"], text=True)
@@ -80,7 +87,7 @@ MODULES = ["examples.service.client", "examples.service.server"]
 
 #: These end by themselves, or have a test of their own below.
 SHORT = {"counter", "failure_detection", "keys_and_locks", "latency_estimates", "maelstrom_lin_kv"}
-SHORT |= {"booking", "replicated_total", "serf_wiring", "user_events"}
+SHORT |= {"booking", "lock_holder", "replicated_total", "serf_wiring", "user_events"}
 
 #: What the other programs print once they work, and any commands that replace their docstring's.
 LONG = {

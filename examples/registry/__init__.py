@@ -11,4 +11,8 @@ Read the files in this order. The first six do no I/O, and `test_registry.py` si
     udp.py         the socket, the clock and the signals
     cli.py         the command line
     demo.py        the demonstration
+
+To add a request, add it and its reply to `Request` and `Reply` in `messages.py`, a case to
+`Server._begin`, and a command to `cli.py`. The client retries after 0.5 s, so a delayed duplicate
+of a write can revert a newer value. Give each write a version, as `catalogue.py` does.
 """

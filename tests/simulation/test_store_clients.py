@@ -1,4 +1,4 @@
-"""The holder and the follower of `kvstore/README.md`, in the Raft simulator."""
+"""`examples/lock_holder.py` and the follower of `kvstore/README.md`, in the Raft simulator."""
 
 from contextlib import suppress
 from itertools import count, pairwise
@@ -11,14 +11,17 @@ from raft.testing import Cluster
 from raft.testing.steps import Crash, Isolate, Pause, Recover, Restart, StartClient, Wait
 from raft.testing.strategies import CallFailed, play
 from tests.manual import blocks
+from tests.support.source import ROOT
 
 pytestmark = pytest.mark.simulation
 
+GUIDE = "../kvstore/README.md"
 NAMES, TTL = ("n1", "n2", "n3"), 2.0
 
 
 def example(name, old="", new=""):
-    [source] = [it for it in blocks("../kvstore/README.md", "python") if f"class {name}:" in it]
+    sources = (ROOT / "examples/lock_holder.py").read_text(), *blocks(GUIDE, "python")
+    [source] = [it for it in sources if f"class {name}:" in it]
     if old not in source:
         raise LookupError(old)
     exec(source.replace(old, new), names := {"kv": kv})
