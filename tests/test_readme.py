@@ -17,7 +17,6 @@ from tests.support.source import PACKAGES
 ROOT = Path(__file__).resolve().parent.parent
 
 README = (ROOT / "README.md").read_text()
-TUTORIAL = ROOT / "docs" / "tutorial" / "3-leader.md"
 
 
 def blocks(language: str) -> list[str]:
@@ -59,12 +58,6 @@ def test_ci_runs_the_same_two_commands() -> None:
 
 
 # --- what it shows
-
-
-def test_the_tutorials_cron_is_the_one_that_ci_kills_sixty_times() -> None:
-    first, *_ = re.findall(r"```python\n(.*?)```", TUTORIAL.read_text(), re.DOTALL)
-
-    assert (ROOT / "examples" / "runtime" / "cron.py").read_text().endswith(first)
 
 
 @pytest.mark.parametrize("package", PACKAGES)

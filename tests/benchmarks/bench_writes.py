@@ -104,7 +104,7 @@ class Release:
         return used / operations, elapsed / operations
 
     def _run_example(self) -> float:
-        (example,) = blocks("concepts/runtime.md", "python")
+        example, *_ = blocks("concepts/runtime.md", "python")
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         with tempfile.TemporaryDirectory() as folder:
             command = [sys.executable, "-c", example]

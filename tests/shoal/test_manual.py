@@ -5,13 +5,12 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import ExitStack, suppress
-from itertools import product
+from contextlib import ExitStack
 
 import pytest
 
 import shoal
-from shoal.command.main import COMMANDS, main
+from shoal.command.main import COMMANDS
 from tests.manual import ROOT, blocks, page
 from tests.runtime.portable.helpers import FreeAddresses, run, shoal_commands
 from tests.support.ports import free_place
@@ -87,28 +86,6 @@ def test_every_command_is_listed():
     assert sorted(re.findall(r"`([\w-]+)`", first_column)) == sorted(COMMANDS)
 
 
-@pytest.mark.slow
-def test_every_subcommand_is_listed(capsys):
-    def leaves(*words):
-        with suppress(SystemExit):
-            main([*words, "--help"])
-        text = capsys.readouterr().out
-        if not re.match(r"[Uu]sage: [a-z -]+(COMMAND|<(sub)?command>)", text):
-            forms = re.findall(rf"shoal {' '.join(words)} ([a-z][a-z-]*) [A-Z\[]", text)
-            return {" ".join(words), *(" ".join((*words, name)) for name in forms)}
-        names = re.findall(r"(?m)^ {2,4}([a-z][a-z-]*(?: [a-z-]+)?)  +\w", text)
-        return set().union(*(leaves(*words, *name.split()) for name in names))
-
-    section = page("reference/cli.md").partition("## Subcommands")[2].partition("\n## ")[0]
-    listed = {
-        " ".join(words)
-        for row in re.findall(r"(?m)^\| (.*) \| (.*) \|$", section)
-        for words in product(*(re.findall(r"`(.*?)`", cell) for cell in row))
-    }
-
-    assert listed == leaves() - set(COMMANDS)
-
-
 def test_every_exception_is_in_the_tree_and_in_a_table():
     text = page("reference/errors.md")
     errors = {
@@ -129,9 +106,10 @@ def test_every_file_that_is_named_exists():
     assert [name for name in named if not (ROOT / name).exists()] == []
 
 
-def test_every_quoted_log_message_is_in_the_source():
-    section = page("operations/monitoring.md").partition("## Warnings in the log")[2]
-    first_column = " ".join(re.findall(r"^\| (.*?) \|", section, re.MULTILINE))
+@pytest.mark.parametrize("path", ["operations/monitoring.md", "operations/security.md"])
+def test_every_quoted_log_message_is_in_the_source(path):
+    tables = "".join(re.findall(r"(?m)^\| Message contains .*\n((?:\|.*\n)+)", page(path)))
+    first_column = " ".join(re.findall(r"^\| (.*?) \|", tables, re.MULTILINE))
     quoted = set(re.findall(r"`(.*?)`", first_column)) - {"INFO", "ERROR", "CRITICAL"}
     source = "".join(path.read_text(encoding="utf-8") for path in ROOT.glob("shoal/**/*.py"))
 

@@ -1,8 +1,7 @@
 """Every documented setting of etcd 3.5 and 3.6, and how Shoal supports each setting.
 
-The parser and `--help` use this table, and `docs/reference/etcd-settings.md` has the rows that work
-or are refused. A setting that etcd 3.6 renamed is listed under its new name. Every name is also
-accepted with the prefix `experimental-`.
+The parser and `--help` use this table. A setting that etcd 3.6 renamed is listed under its new
+name. Every name is also accepted with the prefix `experimental-`.
 
 Source: etcd's documentation "Configuration options" and "Upgrade etcd from v3.5 to v3.6", and
 server/etcdmain/help.go, server/embed/config.go and server/features/etcd_features.go.

@@ -1,12 +1,8 @@
-"""The table of etcd's settings drives the parser, `--help` and the reference page.
-
-`python -m tests.runtime.etcd.test_settings_table` prints the page's table.
-"""
+"""The table of etcd's settings drives the parser and `--help`."""
 
 import re
 import shutil
 import subprocess
-from pathlib import Path
 
 import attrs
 import pytest
@@ -17,8 +13,6 @@ from shoal.etcd.configuration.table import SETTINGS, Support, rows
 from shoal.etcd.settings import make_settings
 
 pytestmark = pytest.mark.real_time
-
-PAGE = Path(__file__).parents[3] / "docs/reference/etcd-settings.md"
 
 #: Makes every other setting valid and effective.
 BASE = {
@@ -54,15 +48,6 @@ def other_value(setting):
     return "7s" if setting.default[:1].isdecimal() else "http://b:2"
 
 
-def markdown():
-    lines = ["| Settings | Support | Notes |", "|---|---|---|"]
-    for names, support, note in rows():
-        if support is not Support.NO_EFFECT:
-            settings = ", ".join(f"`{name}`" for name in names)
-            lines.append(f"| {settings} | {support.value} | {note} |")
-    return "\n".join(lines) + "\n"
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name", sorted(SETTINGS.keys() - {"config-file", "listen-curve-preferences"})
@@ -84,11 +69,11 @@ def test_a_setting_works_is_logged_or_is_refused_by_name(name):
         assert changed == attrs.evolve(base, warnings=(f"--{name} has no effect: {setting.note}",))
 
 
-def test_the_page_and_the_help_list_the_table(capsys):
-    assert markdown() in PAGE.read_text()
+def test_the_help_lists_the_table(capsys):
     assert run_command(["--help"], "shoal etcd") == 0
     printed = capsys.readouterr().out
     assert SETTINGS.keys() <= set(re.findall(r"--([\w-]+)", printed))
+    assert [note for *_, note in rows() if note not in " ".join(printed.split())] == []
     assert ".md" not in printed
 
 
@@ -171,7 +156,3 @@ def test_the_table_has_every_flag_of_the_installed_etcd():
 
     assert len(flags) > 50
     assert set(flags) <= SETTINGS.keys()
-
-
-if __name__ == "__main__":
-    print(markdown(), end="")

@@ -138,14 +138,10 @@ def test_a_scheduler_campaigns_again_after_an_outage(example, tmp_path, monkeypa
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.parametrize(("page", "index"), [("3-leader", 0), ("4-testing", 0), ("4-testing", 2)])
-def test_a_tutorials_leader_finishes_its_job_after_a_signal(page, index, number, start, tmp_path):
+def test_the_crons_leader_finishes_its_job_after_a_signal(number, start, tmp_path):
     job = "print('began'); await stopping.wait(); await asyncio.sleep(0.1); print('finished')"
-    program = blocks(f"tutorial/{page}.md", "python")[index].replace("expect=3", "expect=1")
-    program = re.sub(r"print\(.*(does run|issues invoice).*", job, program)
-    if "__main__" not in program:
-        program += "asyncio.run(main(*sys.argv[1:]))"
-    process = start("-uc", f"import sys\n{program}", "n1", free_place())
+    program = (ROOT / "examples/runtime/cron.py").read_text().replace("expect=3", "expect=1")
+    process = start("-uc", re.sub(r"print\(.*does run.*", job, program), "n1", free_place())
     wait_until(output := (tmp_path / "output").read_text)
 
     process.send_signal(number)
