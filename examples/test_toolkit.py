@@ -1,4 +1,23 @@
-"""Test `toolkit.py` under generated faults, with `python -m pytest examples/test_toolkit.py`."""
+"""Test `toolkit.py` under generated faults, with `python -m pytest examples/test_toolkit.py`.
+
+To test your own service in this way, copy this file. `by_name=True` gives the `Cluster` a message
+transport, `disk` gives each host a disk, and `cluster.machines` has the running instances by name.
+Your class follows `docs/concepts/contract.md`, and:
+
+- sends all traffic as `memberlist.SendMessage` outputs, which arrive at
+  `receive_message(data, now)`;
+- has `join(seeds, now)`, which is called after each start with members to contact;
+- keeps its log on `birth.disk`, as in `make` below;
+- returns a number from each client call, and later emits an event with that `request` and its
+  `result`.
+
+No service survives the loss of several disks in quick succession, so each lost disk follows
+`repair_time` seconds without faults. If your service cannot replace a server at all, pass
+`repair_time=None` to `scenarios`.
+
+Scenarios are short, so lower `Settings.snapshot_entries` and `Config.trailing_entries` to make them
+reach snapshots. `Recover()` restarts every crashed host, so script a permanent death yourself.
+"""
 
 from typing import Any
 

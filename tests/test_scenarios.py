@@ -495,7 +495,7 @@ def test_a_call_at_the_leader_may_move_to_the_node_that_fails(s):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "correct", "wrong"),
-    [(0, ", cas=revision", ""), (1, "version >= 2 and ", "")],
+    [(1, ", cas=revision", ""), (2, "version >= 2 and ", "")],
     ids=["client", "upgrade"],
 )
 def test_an_example_of_the_guide_passes_and_finds_its_bug(place, correct, wrong, monkeypatch):
@@ -513,6 +513,17 @@ def test_an_example_of_the_guide_passes_and_finds_its_bug(place, correct, wrong,
     run(example, 20)
     with pytest.raises(AssertionError):
         run(example.replace(correct, wrong), 100)
+
+
+@pytest.mark.slow
+def test_the_guides_regression_test_fails_until_its_bug_is_corrected():
+    guide = (ROOT / "docs/how-to/simulators.md").read_text(encoding="utf-8")
+    example = re.search(r"(?ms)^```python\n(.*?)^```", guide)[1]
+    example += "test_a_snapshot_replaces_the_state()"
+
+    with pytest.raises(AssertionError, match=re.search(r"with the message `(.*?)`", guide)[1]):
+        exec(example, {})
+    exec(example.replace("|=", "="), {})
 
 
 @both

@@ -1,9 +1,9 @@
 """Compare the pure and compiled builds of `raft`.
 
 Both builds are made from copies of the checkout. The compiled build uses the command in
-`raft/README.md`, which needs a C compiler and takes a minute or two. Each implementation runs in a
-separate process. The implementations alternate over several passes, so that other load on the host
-affects them equally.
+`docs/how-to/install.md`, which needs a C compiler and takes a minute or two. Each implementation
+runs in a separate process. The implementations alternate over several passes, so that other load on
+the host affects them equally.
 """
 
 from __future__ import annotations

@@ -43,10 +43,11 @@ def test_the_examples_of_a_section_run_on_their_own(title, tmp_path, monkeypatch
     (tmp_path / "total.py").write_text(SCRIPT.search(PAGE)[1], encoding="utf-8")
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("KEY", "5a" * 32)
 
     try:
         for script, output in SCRIPT.findall(SECTIONS[title]):
-            run(script)
+            run(script.replace('"127.0.0.1", 7001', '"127.0.0.1", 0'))
             assert capsys.readouterr().out == output
     finally:
         sys.modules.pop("total", None)

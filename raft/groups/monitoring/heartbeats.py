@@ -1,7 +1,28 @@
 """Detects failed and restarted hosts for the quiescent groups, which send no heartbeats.
 
-The format is released; "Heartbeats between hosts" in `docs/reference/raft.md` specifies it.
-Silence is counted in ticks, so that a host that was blocked suspects nobody.
+Hosts that share a running group exchange a heartbeat in each election timeout.
+
+- A host that is silent for three of the receiver's ticks is unreachable. Silence is counted in
+  ticks, so that a host that was blocked suspects nobody.
+- A new run ID shows a restart, and wakes the shared groups.
+- A host responds to a sender that shares no group with it, unless the heartbeat is a response. Its
+  peers thus notice a lost disk.
+- A silent host is also probed for the group `#heartbeat`. Any `Groups` with `make` responds, which
+  counts as a heartbeat.
+
+The format is released. A heartbeat is a msgpack array of at most 1,024 bytes. It begins like an
+empty frame, so a host without a monitor ignores it.
+
+    1       integer  1, the version of `raft.codec`
+    2 to 7  binary   empty
+    8       string   `heartbeat`
+    9       string   the sender's name
+    10      integer  the sender's run ID: 63 random bits, drawn at each start
+    11      boolean  whether the heartbeat is a response
+
+The first eight elements must have their shortest encoding. Host `a`, with the run ID 7, sends:
+
+    9b 01 c4 00 c4 00 c4 00 c4 00 c4 00 c4 00 a9 68 65 61 72 74 62 65 61 74 a1 61 07 c2
 """
 
 from __future__ import annotations

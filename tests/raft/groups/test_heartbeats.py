@@ -6,8 +6,8 @@ import msgpack
 import pytest
 
 from raft.groups import FrameRejected, Groups, SendFrame
+from raft.groups.monitoring import heartbeats
 from raft.groups.monitoring.heartbeats import HEARTBEAT_PREFIX
-from tests.manual import blocks
 from tests.raft.groups.support import Hosts, Lone
 
 
@@ -25,7 +25,7 @@ def sent(outputs):
 
 
 def test_a_heartbeat_has_the_specified_bytes():
-    [text] = [each for each in blocks("reference/raft.md", "text") if each.startswith("9b 01")]
+    text = heartbeats.__doc__.splitlines()[-1]
     lone = Lone()
     lone.groups.create("g", ["a", "b"], 0.0)
     lone.groups.monitor(Seven(), 0.0)

@@ -57,7 +57,7 @@ def guides_driver():
         reply = code["refusal"](request, NotLeader(), leader, now)
         return decode_reply(request, reply).retry_after
 
-    (block,) = [each for each in blocks("how-to/driver.md", "python") if "retry_after" in each]
+    (block,) = [each for each in blocks("reference/raft.md", "python") if "retry_after" in each]
     exec(block, code := {})
     return delay
 

@@ -1,4 +1,4 @@
-"""The steps of `docs/operations/recover.md`, on a `RaftDriver` with discovery."""
+"""The steps of `docs/operations/recover.md`, on a `RaftDriver` in virtual time."""
 
 import asyncio
 from contextlib import suppress
@@ -82,3 +82,19 @@ async def test_old_servers_that_return_join_the_restored_cluster_once_emptied(cl
             del servers.disks[name]
             await (await servers.start(name, expect=0)).ready()
             assert await servers[name].query(b"1") == 5
+
+
+@virtual
+async def test_without_discovery_a_lost_disk_is_replaced_under_a_new_name(cluster):
+    async with Servers() as servers:
+        await servers.form()
+        await servers["a"].submit(b"5")
+        await servers.stop("c")
+        await servers.start("d", initial=())
+        await servers["a"].remove_server("c")
+        await servers["a"].add_server("d")
+        await servers.stop("a")
+        await asyncio.sleep(5)
+
+        assert await servers["d"].query(b"1") == 5
+        assert servers["d"].status().voters == ("a", "b", "d")

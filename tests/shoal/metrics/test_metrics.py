@@ -136,13 +136,17 @@ def test_the_metrics_page_is_accurate(tmp_path: Path) -> None:
     assert done.stdout == found[2]
 
 
-def test_the_page_names_all_metrics_of_nodes(tmp_path: Path) -> None:
+def test_the_page_names_only_metrics_that_exist(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/operations/monitoring.md").read_text()
+    named = set(re.findall(r"`(shoal_\w+)`", page.partition("## Members and nodes")[2]))
+    # Some appear only on a leader, or with certificates, replicated objects, holds or jobs.
+    source = "".join(path.read_text("utf-8") for path in Path(shoal.__file__).parent.rglob("*.py"))
 
     with shoal.sync.Node("n1", bind="127.0.0.1:0", directory=tmp_path) as one:
-        names = re.findall(r"^# TYPE (\w+)", one.metrics(), re.MULTILINE)
+        exported = re.findall(r"^# TYPE (\w+)", one.metrics(), re.MULTILINE)
 
-    assert [name for name in names if f"`{name}" not in page] == []
+    assert named
+    assert named <= {*exported, *re.findall(r'"(shoal_\w+)"', source)}
 
 
 def test_a_blocking_node_has_the_same_metrics(tmp_path: Path) -> None:

@@ -1,7 +1,11 @@
-"""The code of the sharding guide."""
+"""The code of the sharding guide and its reference."""
 
 import asyncio
+import os
+import re
+import subprocess
 import sys
+from contextlib import ExitStack
 from types import ModuleType, SimpleNamespace
 
 import pytest
@@ -9,36 +13,47 @@ import pytest
 from raft.statemachine import MemoryStorage
 from tests.manual import blocks
 from tests.support.groups_drivers import ABC, Hosts, alone
+from tests.support.ports import free_port
 from tests.support.raft_drivers import value, virtual
+from tests.support.serve import ENVIRONMENT
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/sharding.md"
+HOST, SCRIPT, SIMULATION = blocks(GUIDE, "python")
+(TOTAL,) = (each for each in blocks("../README.md", "python") if "class Total" in each)
 
 
 @pytest.fixture
 def guide(monkeypatch):
     monkeypatch.setitem(sys.modules, "total", total := ModuleType("total"))
-    (code,) = (each for each in blocks("../README.md", "python") if "class Total" in each)
-    exec(code, vars(total))
+    exec(TOTAL, vars(total))
     names = {"__name__": "guide"}
-    exec("\n".join(blocks(GUIDE, "python")), names)
+    exec("\n".join([SIMULATION, *blocks("reference/groups.md", "python")]), names)
     return SimpleNamespace(**names)
 
 
 @pytest.mark.real_time
-def test_the_program_runs_and_its_log_can_be_backed_up(guide, tmp_path, monkeypatch, capsys):
+def test_the_program_runs_and_its_log_can_be_backed_up(guide, tmp_path):
     async def restored(backup):
         async with alone() as host:
             await host.create("copy", ["a"], state=backup)
             return await host.read("copy", value)
 
-    reference = {}
-    exec("\n".join(blocks("reference/groups.md", "python")), reference)
-    monkeypatch.chdir(tmp_path)
-    asyncio.run(guide.main())
+    (tmp_path / "total.py").write_text(TOTAL)
+    (tmp_path / "host.py").write_text(re.sub(r"700\d", lambda _: str(free_port()), HOST))
+    options = {"cwd": tmp_path, "env": ENVIRONMENT | {"KEY": os.urandom(32).hex()}}
+    with ExitStack() as stack:
+        hosts = [subprocess.Popen([sys.executable, "host.py", name], **options) for name in "bcd"]
+        for host in hosts:
+            stack.enter_context(host)
+            stack.callback(host.kill)
+        output = subprocess.check_output([sys.executable, "-c", SCRIPT], timeout=60, **options)
+        for host in hosts:
+            host.terminate()
 
-    assert [capsys.readouterr().out] == blocks(GUIDE, "text")
-    backup = reference["offline_backup"]("data-d", "s7", guide.Total())
+        assert [host.wait(60) for host in hosts] == [0, 0, 0]
+    assert [output.decode()] == blocks(GUIDE, "text")
+    backup = guide.offline_backup(tmp_path / "data/d", "s7", guide.Total())
     assert asyncio.run(restored(backup)) == 5
 
 

@@ -1,0 +1,91 @@
+"""The commands of `docs/operations/recover.md`, on the asyncio guide's program."""
+
+import os
+import re
+import shutil
+import signal
+from contextlib import chdir
+
+import pytest
+
+from tests.manual import blocks
+from tests.support.guide_service import CLIENTS, Service, block
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+PAGE = "operations/recover.md"
+PEERS, BACK_UP, REPLACE, RESTORE, BACK_UP_LOCALLY, *_ = blocks(PAGE, "sh")
+
+
+@pytest.fixture
+def service(tmp_path):
+    pytest.importorskip("aiohttp")
+    with Service(tmp_path, extended=True) as service:
+        for name in "abc":
+            service.start(name)
+        service.wait_until_ready(*"abc")
+        yield service
+
+
+def count(service):
+    return int(service.shell(block(CLIENTS, "python client.py", "bash")).split()[-1])
+
+
+def lose_disk(service, name):
+    service.processes[name].kill()
+    service.processes[name].wait()
+    shutil.rmtree(service.folder / "data" / name)
+
+
+def restore(service, file):
+    """Restore a file, and return the next count and the first fencing token. Then stop."""
+    commands = RESTORE.replace("--restore backup", f"--restore {file}")
+    service.shell(f"exec 2>restored.log\n{PEERS}{commands}jobs -p >pids")
+    first = wait_until(
+        lambda: re.search(r"report (\d+) begins", service.log("restored")), timeout=60
+    )
+    visits = count(service)
+    for pid in (service.folder / "pids").read_text().split():
+        os.kill(int(pid), signal.SIGKILL)
+    return visits, int(first[1])
+
+
+def test_a_replaced_disk_gets_the_data_and_the_vote(service):
+    assert count(service) == 1
+    lose_disk(service, "c")
+
+    service.shell(PEERS + REPLACE)
+    status = "curl --fail --silent --unix-socket data/b/admin.sock localhost/status"
+    wait_until(lambda: "voters=('a', 'b', 'c')" in service.shell(status))  # c's former ID has gone
+    lose_disk(service, "a")
+
+    assert count(service) == 2
+
+
+def test_a_backup_is_restored_twice_without_repeating_a_token(service):
+    assert count(service) == 1
+    service.shell(f"{BACK_UP}cp backup monday")
+    assert count(service) == 2
+    service.stop(*"abc")
+
+    visits, token = restore(service, "backup")
+    with chdir(service.folder):
+        exec(block(PAGE, "advance_backup"), {})
+    visits_again, later_token = restore(service, "advanced")
+
+    assert visits == visits_again == 2
+    assert later_token > token + 2**31
+
+
+def test_the_last_server_has_the_writes_that_followed_the_backup(service):
+    service.shell(BACK_UP)
+    saved = (service.folder / "backup").read_bytes()
+    lose_disk(service, "c")
+    assert count(service) == 1
+    lose_disk(service, "b")
+
+    service.shell(f"if {BACK_UP}then exit 1; fi\n{BACK_UP_LOCALLY}")
+    service.stop("a")
+
+    assert (service.folder / "backup").read_bytes() == saved
+    assert restore(service, "survivor")[0] == 2
