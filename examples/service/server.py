@@ -1,4 +1,8 @@
-"""One server: gossip on PORT, Raft on PORT + 1, and HTTPS on PORT + 2."""
+"""One server: gossip on PORT, Raft on PORT + 1, and HTTPS on PORT + 2.
+
+Each port has its own credential from `secrets.sh`: the gossip key, the servers' certificate, and
+the clients' certificate.
+"""
 
 import argparse
 import asyncio
@@ -27,13 +31,15 @@ from .tls import context
 async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     """Run until `stop` is set."""
     (host, port), secrets = options.address, options.secrets
-    keyring = Keyring([(secrets / "gossip").read_bytes()])
     peers: dict[str, Address] = {}
-    transport = TcpTransport(peers, keyring=keyring, listen=(host, port + 1))
+    # The certificate is its own CA. With `keyring=` instead, the gossip key would open Raft's port.
+    files = secrets / "server.crt", secrets / "server.crt", secrets / "server.key"
+    transport = TcpTransport(peers, tls=files, listen=(host, port + 1))
 
     def on_members(members: tuple[Member, ...]) -> None:
         peers.update({m.name: (m.address[0], m.address[1] + 1) for m in members})
 
+    keyring = Keyring([(secrets / "gossip").read_bytes()])
     gossip = GossipDiscovery((host, port), options.seeds, keyring=keyring, on_members=on_members)
     server = RaftDriver(
         kv.Replica(),

@@ -1,7 +1,7 @@
 """Idle cost, failover, restarts, write rate and overload of three `GroupsDriver`s, on Linux.
 
     python -m tests.benchmarks.bench_groups [PART...] [--groups 1000] [--rounds 3] [--speed 1]
-    python -m tests.benchmarks.bench_groups many --old 1.2.0 1.3.0
+    python -m tests.benchmarks.bench_groups many --old 1.6.0
 
 Every host has a replica of every group, default timeouts, a `LogDirectory`, and a `TcpTransport`.
 The callers run in the hosts' processes, and write 256 bytes to a counter.
@@ -17,6 +17,7 @@ hosts are then killed. From the start of the new processes, loading lasts until 
 `async with` block, and the restart until 128 callers on one host have written to every group. 512
 callers on that host then write to random groups for 6 s, after a warm-up of 2 s. CPU time is the
 sum of the hosts'. Each round also runs the releases or commits in `--old`, in rotating order.
+They need `TcpTransport`, so 1.6.0 is the oldest.
 
 rate: 512 callers on one host write to 16 groups, each to a random group after its last result. That
 host leads all groups, or a third of them. Each round also runs `bench_service`'s `RaftDriver`.
@@ -300,7 +301,9 @@ async def many(options):
     with ExitStack() as stack:
         sources = {"checkout": ROOT}
         for old in options.old:
-            sources[old] = unpack(stack.enter_context(tempfile.TemporaryDirectory()), old)
+            sources[old] = unpack(Path(stack.enter_context(tempfile.TemporaryDirectory())), old)
+            if not (sources[old] / "shoal/drivers/tcp_transport").is_dir():
+                sys.exit(f"--old needs 1.6.0 or later: {old} has no `TcpTransport`")
         order, rounds = list(sources), {name: [] for name in sources}
         for _ in range(options.rounds):
             for name in order:
@@ -394,7 +397,7 @@ def main():
         "--creators", type=int, choices=(1, 2, 3), default=3, help="for idle and many"
     )
     parser.add_argument("--rounds", type=int, default=3, help="for rate and many")
-    parser.add_argument("--old", nargs="+", default=[], help="for many: releases or commits")
+    parser.add_argument("--old", nargs="+", default=[], help="for many: 1.6.0 or later commits")
     parser.add_argument(
         "--speed", type=float, default=1.0, help="for limit: a host's share of a core"
     )

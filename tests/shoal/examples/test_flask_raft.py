@@ -1,12 +1,13 @@
 """`examples/flask_raft.py` under gunicorn, with the guide's configuration."""
 
+import asyncio
 import os
 import re
 import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
-from contextlib import ExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 from itertools import count, islice
 from textwrap import indent
 from threading import Event
@@ -14,8 +15,10 @@ from threading import Event
 import httpx
 import pytest
 
+from examples import flask_raft
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_place
+from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -55,6 +58,19 @@ def work(suffix):
 
 def job(hold):
     record("jobs", 20)
+"""
+
+# Two of three founders write once.
+COUNT = """
+import asyncio, sys
+from examples.flask_raft import serve
+
+async def main(folder, *servers):
+    async with serve("a", f"{folder}/a", servers, "s") as store:
+        async with serve("b", f"{folder}/b", servers, "s"):
+            await store.increment("count")
+
+asyncio.run(main(*sys.argv[1:]))
 """
 
 
@@ -283,6 +299,33 @@ def test_drill_no_holds_overlap_through_stops_and_reloads(tmp_path):
             assert (begin.split()[0], end) == ("begin", begin.replace("begin", "end"))
     assert not re.search("to expire|lost the|Traceback", "".join(map(servers.log, "abc")))
     print(len(acknowledged), "acknowledged appends; jobs:", *lines("jobs"))
+
+
+@pytest.mark.parametrize(("secret", "warns"), [("change-me", True), ("5f" * 32, False)])
+def test_a_short_secret_works_with_a_warning(tmp_path, caplog, secret, warns):
+    async def main():
+        async with flask_raft.serve("a", str(tmp_path), ["a=127.0.0.1:0"], secret) as store:
+            return await store.increment("count")
+
+    assert asyncio.run(main()) == 1
+    assert ("openssl rand -hex 32" in caplog.text) == warns
+
+
+def test_a_founder_that_starts_late_joins_the_data_of_release_1_6(tmp_path):
+    """The cluster's ID depends on `initial`, including its addresses."""
+
+    async def main():
+        async with AsyncExitStack() as stack:
+            for name in "ac":
+                service = flask_raft.serve(name, str(tmp_path / name), servers, "s")
+                store = await stack.enter_async_context(service)
+            return await asyncio.wait_for(store.increment("count"), 30)
+
+    old = unpack(tmp_path / "release", "1.6.0", more=["examples"])
+    servers = [f"{name}={free_place()}" for name in "abc"]
+    subprocess.run([sys.executable, "-c", COUNT, str(tmp_path), *servers], cwd=old, check=True)
+
+    assert asyncio.run(main()) == 2
 
 
 def test_a_second_worker_stops_gunicorn(tmp_path):
