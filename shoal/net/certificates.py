@@ -204,5 +204,6 @@ def mutual_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False  # addresses change, and the CA signs only node certificates
         context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the CA may be an intermediate
     contexts[0].num_tickets = 0  # sessions are never resumed
     return contexts

@@ -17,18 +17,26 @@ PEM = serialization.Encoding.PEM
 class Authority:
     """Signs certificates, and writes them to files."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, parent: Authority | None = None) -> None:
         self.directory = directory
         self.key = ec.generate_private_key(ec.SECP256R1())
-        self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "authority")])
-        self.file = self.write("ca.crt", self.sign(self.name, self.key, is_authority=True))
+        common_name = directory.name if parent else "authority"
+        self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+        signed = (parent or self).sign(self.name, self.key, is_authority=True)
+        self.file = self.write("ca.crt", signed)
 
     def write(self, name: str, data: bytes) -> str:
         (self.directory / name).write_bytes(data)
         return str(self.directory / name)
 
     def sign(
-        self, name: x509.Name, key: ec.EllipticCurvePrivateKey, *, is_authority=False, days=1
+        self,
+        name: x509.Name,
+        key: ec.EllipticCurvePrivateKey,
+        *,
+        is_authority=False,
+        days=1,
+        purposes=(),
     ) -> bytes:
         now = datetime.now(UTC)
         names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
@@ -47,15 +55,18 @@ class Authority:
             usage,
         ):
             builder = builder.add_extension(extension, critical=extension is usage)
+        if purposes:
+            builder = builder.add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         return builder.sign(self.key, hashes.SHA256()).public_bytes(PEM)
 
-    def issue(self, common_name: str, days=1) -> Mapping[str, str]:
+    def issue(self, common_name: str, days=1, purposes=()) -> Mapping[str, str]:
         """Return the files of a new certificate and its key."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
         form = serialization.PrivateFormat.PKCS8
         secret = key.private_bytes(PEM, form, serialization.NoEncryption())
+        signed = self.sign(name, key, days=days, purposes=purposes)
         return {
-            "cert_file": self.write(f"{common_name}.crt", self.sign(name, key, days=days)),
+            "cert_file": self.write(f"{common_name}.crt", signed),
             "key_file": self.write(f"{common_name}.key", secret),
         }

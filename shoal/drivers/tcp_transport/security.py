@@ -53,7 +53,7 @@ class Security:
     def advice(self) -> str:
         """What to check after a failed TLS handshake."""
         if self._keyring is None:
-            return "each server needs a valid certificate from the same CA"
+            return "each server needs a valid certificate from the same CA, also for clientAuth"
         return "each server's first key must be in the other's keyring"
 
     def stream(self, *, accepts: bool) -> TlsStream | None:

@@ -1,6 +1,7 @@
 """Certificates and TLS streams, in memory."""
 
 import ssl
+from pathlib import Path
 
 import pytest
 
@@ -57,6 +58,29 @@ def test_a_key_that_does_not_match_its_certificate_is_explained(tmp_path):
 
     with pytest.raises(ValueError, match="the private key must match the certificate"):
         read_tls(files, serves=True)
+
+
+@pytest.mark.parametrize("sends_chain", [False, True])
+def test_an_intermediate_ca_admits_only_its_own_certificates(tmp_path, sends_chain):
+    def certificates(trusted, issuer, name):
+        certificate, key = issuer.issue(name).values()
+        if sends_chain:
+            chain = [Path(each).read_bytes() for each in (certificate, issuer.file, root.file)]
+            Path(certificate).write_bytes(b"".join(chain))
+        return read_tls((trusted.file, certificate, key), serves=True)
+
+    root = Authority(tmp_path)
+    for name in "own", "sibling":
+        (tmp_path / name).mkdir()
+    own, sibling = Authority(tmp_path / "own", root), Authority(tmp_path / "sibling", root)
+    server = certificates(own, own, "server")
+
+    connect(certificates(own, own, "peer"), server)
+    for issuer in sibling, root:
+        stranger = certificates(own, issuer, "stranger")
+        for pair in (stranger, server), (server, stranger):
+            with pytest.raises(ssl.SSLCertVerificationError):
+                connect(*pair)
 
 
 def test_a_pair_needs_contexts():

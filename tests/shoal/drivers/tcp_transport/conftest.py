@@ -1,4 +1,5 @@
 import pytest
+from cryptography.x509 import ExtendedKeyUsageOID
 
 from tests.support.certificates import Authority
 
@@ -14,7 +15,9 @@ def files(tmp_path):
     both = tmp_path / "both.crt"
     both.write_text("".join((each.directory / "ca.crt").read_text() for each in authorities))
     good, other = (tuple(each.issue("server").values()) for each in authorities)
+    server_only = first.issue("web", purposes=[ExtendedKeyUsageOID.SERVER_AUTH])
     return {
+        "serverAuth": (first.file, *server_only.values()),
         "good": (first.file, *good),
         "expired": (first.file, *first.issue("old", days=-0.5).values()),
         "another CA": (first.file, *other),

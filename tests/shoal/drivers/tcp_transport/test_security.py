@@ -226,3 +226,14 @@ async def test_a_failure_to_create_certificates_is_reported(cluster, caplog, mon
             await until(lambda: raw.is_closed, 1)  # noqa: B023
 
     assert warnings(caplog, "b")[0].endswith("TLS could not start: no room")
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_certificate_only_for_servers_gets_the_advice_on_both_sides(cluster, files, caplog):
+    async with running("a", tls=files["serverAuth"]) as a, running("b", tls=files["good"]) as b:
+        await attempt(a)
+
+    assert not b.received
+    for name in "ab":
+        assert warnings(caplog, name)[0].endswith("also for clientAuth")
