@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
@@ -20,6 +21,7 @@ from shoal.drivers.shared import (
     LINGER,
     Destination,
     Machine,
+    Shortages,
     Tried,
     bind,
     describe,
@@ -28,7 +30,7 @@ from shoal.drivers.shared import (
     stream_timeout,
     unsent_datagrams,
 )
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import Acceptor
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
 #: waits for this many iterations, because a connection that is just being accepted would stay open
@@ -70,7 +72,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._is_notifying = False
         self._congested = False
         self._freed = asyncio.Event()
-        self._server: asyncio.Server | None = None
+        self._acceptor: Acceptor | None = None
         self._writers: dict[int, asyncio.StreamWriter] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
@@ -100,14 +102,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             loop = asyncio.get_running_loop()
             driver = cls(make(address, loop.time()), address, on_event)
             await loop.create_datagram_endpoint(lambda: driver, sock=udp)
-            # Create and start the server in two steps. If a single call were cancelled, the driver
-            # could not close the server.
-            accept = driver._accept
-            driver._server = await asyncio.start_server(
-                accept, sock=tcp, backlog=ACCEPT_BATCH, start_serving=False
-            )
-            await driver._server.start_serving()
-            tcp.listen(BACKLOG)  # asyncio has set it to the batch size
+            warn = partial(Shortages().report, "accept a connection")
+            driver._acceptor = Acceptor(tcp, driver._new_stream, warn, batch=ACCEPT_BATCH)
+            await driver._acceptor.start(BACKLOG)
         except BaseException:  # `make` rejected its arguments, or this task was cancelled
             if driver is not None:
                 driver._stop_listening()
@@ -141,21 +138,18 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._check_thread()
         if self._timer is not None:
             self._timer.cancel()
-        assert self._packets is not None
-        assert self._server is not None
+        assert self._acceptor is not None
         if not self._is_over:
             for packet in unsent_datagrams(self.machine):
                 self._send(packet.to, packet.data)
-        self._is_over = True
-        self._packets.abort()
+        self._stop_listening()
         for task in self._tasks.values():
             task.cancel()
         for writer in self._writers.values():  # A task that has not started runs no `finally`.
             _abort(writer)
         with timeouts.shield_from_anyio():
-            await close_listener(self._server)
+            await self._acceptor.wait_closed()
             await asyncio.gather(*self._tasks.values(), return_exceptions=True)
-            await self._server.wait_closed()
             await self._freed.wait()
             for _ in range(ACCEPTING):
                 await asyncio.sleep(0)
@@ -176,8 +170,8 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._is_over = True
         if self._packets is not None:
             self._packets.abort()
-        if self._server is not None:
-            self._server.close()
+        if self._acceptor is not None:
+            self._acceptor.close()
 
     # --- datagrams: a send error is treated as packet loss, which the protocol tolerates ---------
 
@@ -307,6 +301,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         task = self._loop.create_task(work)
         self._tasks[stream] = task
         task.add_done_callback(lambda _: self._tasks.pop(stream))
+
+    def _new_stream(self) -> asyncio.Protocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accept)
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         peer = writer.get_extra_info("peername")

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 from typing import Final
 
 from memberlist import Address
 from shoal.drivers.call_transport.framing import MARKER, MalformedBody, Reassembler
 from shoal.drivers.resolver import Resolver
+from shoal.drivers.shared import local_address
 from shoal.drivers.tcp_transport.connection import SILENCE_MAX, Connection, Endpoint
 from shoal.drivers.tcp_transport.frames import (
     BODY,
@@ -21,12 +23,20 @@ from shoal.drivers.tcp_transport.frames import (
 )
 from shoal.drivers.transports import Server
 from shoal.net.addresses import format_address
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import Acceptor
+from shoal.net.sockets import tcp_listener
 
 # The limits of the connections. Beyond each, the oldest is closed.
 _HANDSHAKES_MAX: Final = 128
 _PER_PEER_MAX: Final = 2  # After a crash, the previous connection may still seem open.
 _UNKNOWN_MAX: Final = 16  # from all names that are not in `addresses`
+
+#: The connections that may wait in the kernel. One turn of the loop accepts them all.
+_BACKLOG: Final = 100
+#: The errors for an address, or an IP version, that this machine lacks.
+_UNAVAILABLE: Final = errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT
+#: Debian and Ubuntu map the host's own name to this address.
+_OWN_NAME: Final = "127.0.1.1"
 
 #: The bytes that may wait for a peer that does not read its pongs.
 _UNSENT_MAX: Final = 1 << 16
@@ -45,7 +55,7 @@ class Listener:
         self.server = server
         self.reassembler = reassembler
         self.address: Address | None = None
-        self._listeners: list[asyncio.Server] = []
+        self._acceptors: list[Acceptor] = []
         # Each connection is in the group whose limit applies to it, oldest first.
         self._groups: dict[object, list[Inbound]] = {}
         self._group_of: dict[Inbound, object] = {}
@@ -54,24 +64,38 @@ class Listener:
         """Listen on each address of the host that this machine has, or raise `OSError`."""
         found = await resolver.resolve(address) if address[0] else [address]
         cause = OSError(errno.EADDRNOTAVAIL, "the host name does not resolve")
-        for each in dict.fromkeys(found):
-            try:
-                server = await self.endpoint.loop.create_server(
-                    lambda: Inbound(self), *each, start_serving=False
-                )
-                self._listeners.append(server)  # first, in case the start is cancelled
-                await server.start_serving()
-            except OSError as error:
-                if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, None):
-                    raise
-                cause = error
-        if not (bound := [each for server in self._listeners for each in server.sockets]):
+        bound: list[Address] = []
+        for host, port in dict.fromkeys(found):
+            # This does not block: `host` is an IP address, or empty for both IP versions.
+            for family, *_, target in socket.getaddrinfo(
+                host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+            ):
+                try:
+                    bound.append(await self._listen(tcp_listener(target, family)))
+                except OSError as error:
+                    if error.errno not in _UNAVAILABLE:
+                        raise
+                    cause = error
+        advice = f"pass `listen=('0.0.0.0', {address[1]})`"
+        if not bound:
             raise OSError(
                 errno.EADDRNOTAVAIL,
-                f"cannot listen on {format_address(address)}: {cause.strerror or cause}; if the"
-                f" peers reach this server through NAT, pass `listen=('0.0.0.0', {address[1]})`",
+                f"cannot listen on {format_address(address)}: {cause.strerror}; if the peers reach"
+                f" this server through NAT, {advice}",
             )
-        self.address = bound[0].getsockname()[:2]
+        self.address = bound[0]
+        if address[0] != _OWN_NAME and all(host == _OWN_NAME for host, _ in bound):
+            text = f"{address[0]!r} resolves to {_OWN_NAME}, which no other host reaches: {advice}"
+            self.endpoint.warn(self.endpoint.name, Listener, text)
+
+    async def _listen(self, listener: socket.socket) -> Address:
+        acceptor = Acceptor(listener, lambda: Inbound(self), self._on_error, batch=_BACKLOG)
+        self._acceptors.append(acceptor)  # first, in case the start is cancelled
+        await acceptor.start(_BACKLOG)
+        return local_address(listener)
+
+    def _on_error(self, error: BaseException) -> None:
+        self.endpoint.warn(self.endpoint.name, Acceptor, f"cannot accept a connection: {error}")
 
     def add(self, connection: Inbound, name: str | None) -> None:
         """Count a connection as a handshake or, after its greeting, as one of the peer `name`."""
@@ -102,19 +126,17 @@ class Listener:
             connection.tick()
 
     async def close(self) -> None:
-        try:
-            for server in self._listeners:
-                await close_listener(server)
-        finally:
-            for server in self._listeners:
-                server.close()
-            self._listeners.clear()
-            for connection in list(self._group_of):
-                connection.close()
+        acceptors, self._acceptors = self._acceptors, []
+        for acceptor in acceptors:
+            acceptor.close()
+        for connection in list(self._group_of):
+            connection.close()
+        for acceptor in acceptors:
+            await acceptor.wait_closed()  # These connections close themselves.
 
     @property
     def is_open(self) -> bool:
-        return bool(self._listeners)
+        return bool(self._acceptors)
 
 
 class Inbound(Connection):

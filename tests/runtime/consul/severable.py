@@ -107,6 +107,11 @@ class LossyLoop(asyncio.SelectorEventLoop):
             protocol_factory = lossy(protocol_factory)
         return await super().create_server(protocol_factory, *args, **options)
 
+    async def connect_accepted_socket(
+        self, protocol_factory: Any, *args: Any, **options: Any
+    ) -> Any:
+        return await super().connect_accepted_socket(lossy(protocol_factory), *args, **options)
+
 
 def lossy(factory: Callable[[], Any]) -> Callable[[], Any]:
     """Wrap a protocol factory so that its protocols use `Network`."""

@@ -8,7 +8,7 @@ import queue
 import socket
 import threading
 from contextlib import closing
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 
@@ -150,19 +150,14 @@ async def test_asyncio_ignores_outputs_for_a_lost_connection(driver, events):
     assert await driver._read(Mock(), Mock(**{"drain.side_effect": OSError})) == b""
 
 
-@pytest.mark.parametrize(
-    "step", ["make", "create_datagram_endpoint", "create_server", "start_serving"]
-)
+@pytest.mark.parametrize("step", ["make", "create_datagram_endpoint", "add_reader"])
 def test_asyncio_frees_the_port_if_its_start_is_interrupted(step, monkeypatch):
     sockets = shared.bind("127.0.0.1")
     monkeypatch.setattr(asyncio_driver, "bind", lambda *_: sockets)
     interrupt = Mock(side_effect=asyncio.CancelledError)
 
     async def main():
-        if step == "start_serving":
-            server = Mock(start_serving=interrupt)
-            monkeypatch.setattr(asyncio, "start_server", AsyncMock(return_value=server))
-        elif step != "make":
+        if step != "make":
             setattr(asyncio.get_running_loop(), step, interrupt)
         with pytest.raises(asyncio.CancelledError):
             await asyncio_driver.Driver.start(interrupt if step == "make" else Toy, fail)

@@ -30,7 +30,7 @@ def count_all(connection):
     return count
 
 
-@pytest.mark.parametrize("kind", ["selectors", "threads"])
+@pytest.mark.parametrize("kind", ["asyncio", "selectors", "threads"])
 def test_accepting_pauses_while_no_descriptor_is_free(kind, monkeypatch, caplog):
     accept, failures = socket.socket.accept, []
 

@@ -11,6 +11,7 @@ from raft import Config
 from raft.codec import encode
 from raft.messages import ReadIndex
 from shoal.drivers import resolver
+from shoal.drivers.tcp_transport import listener
 from shoal.drivers.tcp_transport.frames import Greeting
 from tests.support.call_transports import noise
 from tests.support.raft_drivers import virtual
@@ -336,19 +337,18 @@ async def test_the_exit_does_not_wait_for_a_peer_that_is_down(cluster):
 
 @virtual
 async def test_the_listener_skips_an_address_that_the_machine_lacks(cluster, dns, monkeypatch):
-    async def create_server(protocol, host, port, **options):
-        if host == "::1":
+    def tcp_listener(address, family):
+        if address == C:
             raise OSError(errno.EADDRNOTAVAIL, "not available")
-        return await original(protocol, host, port, **options)
+        return original(address, family)
 
-    loop = asyncio.get_running_loop()
-    original = loop.create_server
-    monkeypatch.setattr(loop, "create_server", create_server)
-    dns["b.test"] = [("::1", 7002), B, B]
+    original = listener.tcp_listener
+    monkeypatch.setattr(listener, "tcp_listener", tcp_listener)
+    dns["b.test"] = [C, B, B]
     async with running("a") as a, running("b", NAMED) as b:
         await deliver(a, b)
 
-    for dns["b.test"], cause in ([], "the host name does not resolve"), ([("::1", 1)], "not avail"):
+    for dns["b.test"], cause in ([], "the host name does not resolve"), ([C], "not available"):
         with pytest.raises(OSError, match=f"cannot listen on b.test:7002: {cause}.*pass `listen="):
             await running("b", NAMED).__aenter__()
 

@@ -7,9 +7,11 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
+from shoal.drivers import resolver
 from tests.manual import ROOT
 from tests.support.call_transports import checksum, noise
 from tests.support.loops import on_both_loops
@@ -24,6 +26,7 @@ from tests.support.tcp_transports import (
     keyed,
     running,
     until,
+    warnings,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -123,3 +126,50 @@ print(*(sys.modules[it].__file__ for it in sys.modules.keys() - before if it.sta
 
     assert "shoal/net/authority.py" in loaded
     assert loaded - {each for it in patterns for each in fnmatch.filter(loaded, it)} == set()
+
+
+@on_both_loops
+@pytest.mark.parametrize(
+    ("listen", "reached"),
+    [("0.0.0.0", ["127.0.0.1"]), ("::", ["::1"]), ("", ["127.0.0.1", "::1"])],
+)
+def test_a_wildcard_address_accepts_only_its_ip_versions(run, listen, reached):
+    async def main():
+        port, found = free_port(), []
+        async with running("b", listen=(listen, port)):
+            for host in "127.0.0.1", "::1":
+                with suppress(ConnectionRefusedError):
+                    raw = await connect(name="a", address=(host, port))
+                    await until(lambda raw=raw: raw.data)
+                    raw.stream.close()
+                    found.append(host)
+        return found
+
+    if not has_ipv6():
+        pytest.skip("this machine has no IPv6")
+    assert run(main()) == reached
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs all of 127.0.0.0/8")
+@pytest.mark.parametrize(
+    ("host", "found", "warns"),
+    [
+        ("own", ["127.0.1.1"], True),
+        ("own", ["127.0.1.1", "127.0.0.2"], False),
+        ("localhost", ["127.0.0.1"], False),
+        ("127.0.1.1", [], False),
+    ],
+)
+def test_a_name_that_resolves_only_to_debians_loopback_address_is_reported(
+    monkeypatch, caplog, host, found, warns
+):
+    async def main():
+        async with running("a", {"a": (host, port)}):
+            pass
+
+    port = free_port()
+    monkeypatch.setattr(resolver, "look_up", lambda *_: [(each, port) for each in found])
+    asyncio.run(main())
+
+    text = "'own' resolves to 127.0.1.1, which no other host reaches: pass `listen=('0.0.0.0', %d)`"
+    assert warnings(caplog, "a") == [text % port] * warns
