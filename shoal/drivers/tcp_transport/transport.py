@@ -10,6 +10,7 @@ from ssl import SSLContext
 from memberlist import Address, Keyring
 from shoal import timeouts
 from shoal.drivers.call_transport.framing import Reassembler
+from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.tcp_transport.connection import Endpoint
 from shoal.drivers.tcp_transport.link import Link
@@ -32,7 +33,8 @@ class TcpTransport:
 
     It connects to a peer at the first message, and again after a failure or five silent election
     timeouts. It splits large messages, and sends heartbeats first. Each peer has a queue of 32 MiB.
-    Failures are logged to `shoal.raft`, once a minute for each peer and cause.
+    Failures are logged to `shoal.raft`, once a minute for each peer and cause. A `RaftDriver` that
+    knows a leader stays connected to every voter, so a blocked link shows before an election.
 
     Raft trusts every message, so exactly one of `keyring`, `tls` and `plaintext` is required.
 
@@ -58,9 +60,10 @@ class TcpTransport:
         keyring: The cluster's keys, from which each server derives its certificates for TLS 1.3.
             Gossip may use the same keyring. Removing a key closes the connections that trusted it.
         tls: Three PEM files: a CA's certificate, this server's certificate, and its private key.
-            New connections use replaced files. Alternatively, an `ssl.SSLContext` with
-            `PROTOCOL_TLS` and `CERT_REQUIRED`. **Every certificate of the CA is trusted, whatever
-            its name, so give the cluster a CA of its own.**
+            The CA may be an intermediate one, and the certificate must allow both `serverAuth` and
+            `clientAuth`. New connections use replaced files. Alternatively, an `ssl.SSLContext`
+            with `PROTOCOL_TLS` and `CERT_REQUIRED`. **Every certificate of the CA is trusted,
+            whatever its name, so give the cluster a CA of its own.**
         plaintext: Use no TLS. Anyone who reaches the port can then read and replace the data.
         listen: The address to bind, such as `("0.0.0.0", 7000)`; by default the server's own entry
             in `addresses`.
@@ -167,6 +170,14 @@ class TcpTransport:
                 self._links.pop(name).close()
             elif not link.is_closed:
                 link.tick()
+        # Followers exchange no messages, so only an election would show that their link fails.
+        if isinstance(server := listener.server, RaftDriver) and server.leader is not None:
+            for name in server.status().voters:
+                if name != server.name and (name not in self._links or self._links[name].is_closed):
+                    try:
+                        self._replace_link(name, self._addresses.get(name))
+                    except ValueError as error:  # The mapping has changed since the constructor.
+                        endpoint.warn(name, ValueError, f"cannot send to {name!r}: {error}")
 
     def _flush(self) -> bool:
         return sum(link.flush() for link in self._links.values()) > 0
