@@ -1,7 +1,8 @@
 """A server with `Extended` and a lock, which loads itself. It also runs on the last release.
 
-    python ledger_server.py NAME NAME=PORT...
+    python ledger_server.py NAME plaintext|keyring|tls NAME=PORT...
 
+With `tls`, it reads `ca.crt`, `NAME.crt` and `NAME.key`.
 It prints a line of JSON for each result. It reads the lines `idle`, which ends the load, and
 `dump`, and stops at the end of its input.
 """
@@ -14,6 +15,7 @@ from contextlib import suppress
 
 import kvstore as kv
 import shoal
+from memberlist import Keyring
 from raft.statemachine import Extended, Settings, for_extension
 from shoal import txn
 from shoal.disk import LogDirectory
@@ -65,9 +67,11 @@ async def repeat(job, argument, idle):
         await asyncio.sleep(0.02)
 
 
-async def main(name, *places):
+async def main(name, mode, *places):
     addresses = {peer: ("127.0.0.1", int(port)) for peer, port in (it.split("=") for it in places)}
-    transport = TcpTransport(addresses, plaintext=True)
+    files = "ca.crt", f"{name}.crt", f"{name}.key"
+    security = {"plaintext": True, "keyring": Keyring([b"k" * 32]), "tls": files}
+    transport = TcpTransport(addresses, **{mode: security[mode]})
     server = RaftDriver(
         Extended(kv.Replica(), Ledger()),
         name,

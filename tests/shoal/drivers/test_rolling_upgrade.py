@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.manual import ROOT
+from tests.support.certificates import Authority
 from tests.support.ports import free_port
 from tests.support.releases import unpack
 from tests.support.waiting import wait_until
@@ -21,15 +22,18 @@ SERVER = Path(__file__).with_name("ledger_server.py")
 
 
 class Servers(ExitStack):
-    def __init__(self, folder):
+    def __init__(self, folder, mode):
         super().__init__()
-        self.folder, self.processes = folder, {}
+        self.folder, self.mode, self.processes = folder, mode, {}
+        authority = Authority(folder)
+        for name in NAMES:
+            authority.issue(name)
         self.places = [f"{name}={free_port()}" for name in NAMES]
 
     def start(self, name, code):
         with (self.folder / f"{name}.jsonl").open("ab") as output:
             self.processes[name] = process = subprocess.Popen(
-                [sys.executable, "-P", SERVER, name, *self.places],
+                [sys.executable, "-P", SERVER, name, self.mode, *self.places],
                 cwd=self.folder,
                 env=os.environ | {"PYTHONPATH": str(code)},
                 stdin=subprocess.PIPE,
@@ -64,10 +68,11 @@ class Servers(ExitStack):
         return self.reports(request)
 
 
-def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(tmp_path):
+@pytest.mark.parametrize("mode", ["plaintext", "keyring", "tls"])
+def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(tmp_path, mode):
     old = unpack(tmp_path / "release")
 
-    with Servers(tmp_path) as servers:
+    with Servers(tmp_path, mode) as servers:
         for name in NAMES:
             servers.start(name, old)
         servers.wait_for("row", 50)
