@@ -11,12 +11,32 @@ from raft.groups.inbox import Inbox
 from raft.groups.removal.fences import Fences
 from raft.groups.replicas import Replicas
 from raft.testing import GroupChaos, GroupCluster, InvariantBroken
+from tests.simulation.impatient_groups import ImpatientChaos
+from tests.support.raft.callers import STUCK, miss_registrations
 
 pytestmark = pytest.mark.simulation
 
 
 def test_groups_are_safe_and_live_under_membership_faults(seed):
     GroupChaos(seed).play()
+
+
+def test_groups_are_safe_and_live_if_callers_also_cancel(seed):
+    ImpatientChaos(seed).play()
+
+
+def test_each_kind_of_request_is_cancelled():
+    (chaos := ImpatientChaos(1)).play()
+
+    assert {call.method for call in chaos.cancelled} >= {"submit", "query", "move"}
+
+
+def test_a_replica_that_misses_its_registration_is_found(monkeypatch):
+    miss_registrations(monkeypatch)
+
+    with pytest.raises(AssertionError, match=STUCK):  # noqa: PT012
+        for seed in range(20):
+            ImpatientChaos(seed).play()
 
 
 def replace_by_generation(monkeypatch):

@@ -79,6 +79,8 @@ class Lagging(ReplicatedStateMachine):
                 task = self.tasks.popleft()
                 self.finished(task, self.applier.run(task), now)
             self.run_at = now + self.rng.choice((0.001, 0.01, 0.2))
+            if (due := super().next_timeout()) is None or due > now:
+                return  # As in a driver, a finished task fires no timer.
         super().handle_timeout(now)
 
 

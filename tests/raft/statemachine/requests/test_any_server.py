@@ -1,11 +1,16 @@
-"""`RemoteClient`s send to any server of a simulated cluster, under random faults."""
+"""`RemoteClient`s send to any server of a simulated cluster, under random faults.
 
+The clients cancel some commands. Each server also has callers of its own, which share its window
+and its link to the leader with the clients, and cancel some requests too.
+"""
+
+from contextlib import suppress
 from functools import partial
 from random import Random
 
 import pytest
 
-from raft import Config, ProposalDropped
+from raft import Config, ProposalDropped, RaftError
 from raft.sessions import (
     Attempt,
     Close,
@@ -18,7 +23,9 @@ from raft.sessions.replies import SLOW_SERVER
 from raft.statemachine import Applier, RequestCompleted, RequestFailed
 from raft.testing import Cluster
 from tests.raft.planted.planting import Bug, Edit
+from tests.raft.statemachine.clients import Clients
 from tests.raft.statemachine.support import Lagging, Ledger, inline
+from tests.support.raft import callers
 
 pytestmark = pytest.mark.simulation
 TICK = 0.05
@@ -29,7 +36,9 @@ class World:
 
     def __init__(self, seed):
         self.rng = rng = Random(seed)
-        settings = {"snapshot_entries": 4, "request_timeout": rng.choice((1.0, 5.0))}
+        self.local = Clients()
+        timeout = rng.choice((1.0, 5.0))
+        settings = {"snapshot_entries": 4, "request_timeout": timeout, "membership_timeout": 2.0}
         self.cluster = cluster = Cluster(
             partial(rng.choice((inline, Lagging)), **settings),
             seed=seed,
@@ -52,6 +61,7 @@ class World:
         self.loss = 0.03
         self.calls = {client: [] for client in self.clients}  # those whose reply is awaited
         self.redirects = 0
+        self.impatient = callers.IMPATIENT
         self.in_transit, self.sessions, self.outcomes, self.served_by = [], [], {}, set()
 
     def carry(self, call, *arguments):
@@ -71,13 +81,24 @@ class World:
         except ProposalDropped as error:
             self.reply(name, client, attempt, error)
         else:
-            if self.rng.random() < self.loss:
-                self.carry(
+            if self.rng.random() < self.impatient / 2:  # The server sees the connection close.
+                self.later(
                     lambda: name in cluster.machines and cluster.call(name, "cancel", request)
                 )
 
+    def later(self, action):
+        callers.later(self.cluster, self.rng, action)
+
+    def submit(self, client):
+        self.outcomes[command := b"%d" % len(self.outcomes)] = None
+        request = client.submit(command, self.cluster.now, context=command)
+        if self.rng.random() < self.impatient:
+            self.later(lambda: client.cancel(request, self.cluster.now))
+        return command
+
     def on_output(self, name, event):
-        if isinstance(event, RequestCompleted | RequestFailed) and event.context:
+        self.local.on_output(name, event)
+        if isinstance(event, RequestCompleted | RequestFailed) and type(event.context) is tuple:
             if isinstance(result := getattr(event, "result", None), SessionRegistered):
                 assert result.session not in self.sessions, "a session is shared"
                 self.sessions.append(result.session)
@@ -134,10 +155,12 @@ class World:
             self.in_transit = [each for each in self.in_transit if each[0] > cluster.now]
             for call in due:
                 call()
+            if self.rng.random() < load:
+                with suppress(RaftError):
+                    self.local.use(cluster, self.rng.choice(list(cluster.machines)), self.rng)
             for client in self.clients:
                 if self.rng.random() < load:
-                    self.outcomes[command := b"%d" % len(self.outcomes)] = None
-                    client.submit(command, cluster.now, context=command)
+                    self.submit(client)
                 client.handle_timeout(cluster.now)
                 self.abandon_calls(client)
                 for output in iter(client.poll, None):
@@ -145,7 +168,20 @@ class World:
                         self.calls[client].append(output)
                         self.carry(self.execute, client, output)
                     else:
+                        assert self.outcomes[output.context] is None, "a second outcome"
                         self.outcomes[output.context] = output.outcome
+
+    def check_clients(self, within):
+        """Let each client send commands without a pause, until each has a result for one."""
+        commands, deadline = {client: [] for client in self.clients}, self.cluster.now + within
+        while not all(
+            any(isinstance(self.outcomes[command], bytes) for command in each)
+            for each in commands.values()
+        ):
+            assert self.cluster.now < deadline, f"a client {callers.STUCK} in {within} s"
+            for client, each in commands.items():
+                each.append(self.submit(client))
+            self.run(4 * TICK, load=0)
 
 
 def play(seed):
@@ -158,8 +194,10 @@ def play(seed):
         world.disturb()
     world.repair()
     world.cluster.conditions(loss=0)
-    world.loss = 0
+    world.loss = world.impatient = 0
+    world.check_clients(within=20.0)
     world.run(13, load=0)
+    world.local.check_recovery(world.cluster, world.rng, within=10.0)
     calm = len(world.outcomes)
     world.clients = [each for number, each in enumerate(world.clients) if number % 3]
     world.run(1, load=0.2)
@@ -173,6 +211,7 @@ def play(seed):
         else:
             assert outcome.indeterminate or command not in ledger, "a false denial"
             assert int(command) < calm or outcome.code == "session_expired"
+    world.local.check(world.cluster)
     for host in world.cluster.machines.values():
         assert host.machine._is_idle()
         assert host.machine._admission.count == 0
@@ -186,6 +225,19 @@ def test_each_command_takes_effect_at_most_once_and_is_never_falsely_denied(seed
 
 def test_the_simulation_has_slow_servers_that_redirect():
     assert any(play(seed).redirects for seed in range(5))
+
+
+def test_the_simulation_cancels_commands_before_and_after_they_are_sent():
+    failures = [each for each in play(1).outcomes.values() if not isinstance(each, bytes)]
+
+    assert {each.indeterminate for each in failures if each.code == "cancelled"} == {False, True}
+
+
+def test_the_simulation_finds_a_server_that_misses_its_registration(monkeypatch):
+    callers.miss_registrations(monkeypatch)
+
+    with pytest.raises(AssertionError, match=callers.STUCK):
+        list(map(play, range(20)))
 
 
 @pytest.mark.parametrize(

@@ -24,12 +24,11 @@ def test_a_registration_counts_although_its_only_command_is_cancelled(name):
     assert service.outcome(name, request).code is FailureCode.CANCELLED
 
 
-@pytest.mark.parametrize("name", ["n1", "n2"])
-def test_a_registration_that_nobody_waits_for_may_be_lost(name):
+def test_a_follower_repeats_a_lost_registration_for_the_next_command():
     service = Service()
-    service.partition([name])
-    service.call(name, "cancel", service.call(name, "submit", b"cancelled"))
+    service.partition(["n2"])
+    service.call("n2", "cancel", service.call("n2", "submit", b"cancelled"))
     service.run(0.02)
     service.heal()
 
-    assert_completes_within(service, name, 2.0)
+    assert_completes_within(service, "n2", 2.0)
