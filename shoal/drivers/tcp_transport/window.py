@@ -25,6 +25,8 @@ _SAMPLES: Final = 4
 # These durations are in election timeouts.
 _DELAY: Final = 0.2
 _ROUND_TRIP_MAX: Final = 0.4
+#: If every pong is late for this long, the path has become longer. A queue would have shrunk.
+_LATE_MAX: Final = 5
 
 
 class Window:
@@ -40,7 +42,7 @@ class Window:
         self._size = self.room = _SIZE_MIN
         self.step = self.until_ping = _SIZE_MIN // _PINGS_PER_WINDOW
         self._unit = election_timeout
-        self._round_trip = 0.0
+        self._round_trip = self._expires_at = 0.0
         self._round_trips: deque[float] = deque(maxlen=_SAMPLES)
         # For each unanswered ping: its time, the bytes since the previous one, and all in flight.
         self._pings: deque[tuple[float, int, int]] = deque()
@@ -68,12 +70,14 @@ class Window:
     def on_pong(self, now: float) -> None:
         sent_at, size, ahead = self._pings.popleft()
         in_flight, since_ping, duration = self.in_flight - size, self.since_ping, now - sent_at
-        if ahead <= _SIZE_MIN or duration < self._round_trip:
+        if ahead <= _SIZE_MIN or duration < self._round_trip or now > self._expires_at:
             self._round_trips.append(duration)
             self._round_trip = min(*self._round_trips, _ROUND_TRIP_MAX * self._unit)
         horizon = self._round_trip + _DELAY * self._unit
         if duration > horizon:  # Only a part of these bytes has passed within the horizon.
             size = int(size * horizon / duration)
+        else:
+            self._expires_at = now + _LATE_MAX * self._unit
         self._pongs.append((now, size))
         self._acknowledged += size
         while self._pongs[0][0] < now - horizon:

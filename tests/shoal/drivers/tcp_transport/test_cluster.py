@@ -9,7 +9,9 @@ from functools import partial
 import pytest
 
 import shoal.testing
-from raft import Config
+from raft import Config, LeaderChanged
+from raft.codec import encode
+from raft.messages import ReadIndex
 from raft.statemachine import MemoryStorage, Settings
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, GroupsDriver, RaftDriver, RequestError, TcpTransport
@@ -20,8 +22,13 @@ from tests.support.tcp_transports import (
     KEY,
     OTHER_KEY,
     PLAINTEXT,
+    A,
+    B,
+    C,
     Cluster,
+    Proxies,
     keyed,
+    running,
     until,
     warnings,
 )
@@ -244,3 +251,71 @@ async def test_a_service_runs_under_the_simulators_faults(cluster):
     totals = cluster.found(r"total (\d+)")
 
     assert len(totals) == len(set(totals)) > 30
+
+
+@virtual
+async def test_a_busy_link_recovers_after_its_round_trip_has_grown(cluster):
+    async with Proxies(rate=1e6, delay=0.01) as link:
+        addresses = {"a": A, "b": await link.relay("a", "b", B)}
+        async with running("a", addresses) as a, running("b") as b:
+            for _ in range(300):
+                a.send("b", bytes(100_000))
+            await asyncio.sleep(3)
+            link.delay = 0.15
+            await asyncio.sleep(12)
+            b.received.clear()
+            await asyncio.sleep(4)
+
+            assert 100_000 * len(b.received) > 0.75 * 4 * link.rate
+
+
+@pytest.mark.parametrize(("rate", "delay"), [(125e3, 0.005), (250e3, 0.05)])
+@virtual
+async def test_heartbeats_wait_little_if_two_connections_fill_one_uplink(cluster, rate, delay):
+    async def heartbeats(to, receiver):
+        for number in range(50):
+            a.send(to, heartbeat := encode(ReadIndex("a", to, 1, number)))
+            waits.append(await until(lambda sent=heartbeat: sent in receiver.received))
+
+    waits, addresses = [], {"a": A, "b": B, "c": C}
+    async with Proxies(rate=rate, delay=delay) as uplink:
+        relayed = {to: await uplink.relay("a", to, addresses[to]) for to in "bc"}
+        async with (
+            running("a", addresses | relayed) as a,
+            running("b", addresses) as b,
+            running("c", addresses) as c,
+        ):
+            for to in "bc" * 50:
+                a.send(to, bytes(100_000))
+            await asyncio.gather(heartbeats("b", b), heartbeats("c", c))
+            assert all(link._queue for link in a._links.values())
+
+    assert max(waits) < 0.8 * Config().election_timeout
+
+
+@pytest.mark.parametrize("rate", [32e3, 125e3])
+@virtual
+async def test_a_follower_that_returns_to_a_full_uplink_causes_no_election(cluster, rate):
+    """Its new connection takes the other one's queue for a part of its round trip."""
+
+    async def write():
+        while True:
+            await leader.submit(noise(int(rate / 2)))
+
+    def note(event):
+        if isinstance(event, LeaderChanged):
+            changes.append(event)
+
+    changes = []
+    async with Cluster(lambda: PLAINTEXT, rate=rate, delay=0.02) as servers:
+        leader, follower, _ = await servers.form(on_event=note)
+        await servers.stop(follower.name)
+        writers = [asyncio.create_task(write()) for _ in range(4)]
+        await asyncio.sleep(3)
+        follower = await servers.start(follower.name, on_event=note)
+        await until(lambda: follower.leader)
+        changes.clear()
+        await asyncio.sleep(30)
+
+        assert all(each.cancel() for each in writers)
+        assert changes == []
