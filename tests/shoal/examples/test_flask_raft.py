@@ -8,6 +8,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import AsyncExitStack, ExitStack, suppress
+from importlib import import_module
 from itertools import count, islice
 from textwrap import indent
 from threading import Event
@@ -15,7 +16,6 @@ from threading import Event
 import httpx
 import pytest
 
-from examples import flask_raft
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_place
 from tests.support.releases import unpack
@@ -301,10 +301,14 @@ def test_drill_no_holds_overlap_through_stops_and_reloads(tmp_path):
     print(len(acknowledged), "acknowledged appends; jobs:", *lines("jobs"))
 
 
+def serve(*arguments):
+    return import_module("examples.flask_raft").serve(*arguments)  # The default suite lacks Flask.
+
+
 @pytest.mark.parametrize(("secret", "warns"), [("change-me", True), ("5f" * 32, False)])
 def test_a_short_secret_works_with_a_warning(tmp_path, caplog, secret, warns):
     async def main():
-        async with flask_raft.serve("a", str(tmp_path), ["a=127.0.0.1:0"], secret) as store:
+        async with serve("a", str(tmp_path), ["a=127.0.0.1:0"], secret) as store:
             return await store.increment("count")
 
     assert asyncio.run(main()) == 1
@@ -317,7 +321,7 @@ def test_a_founder_that_starts_late_joins_the_data_of_release_1_6(tmp_path):
     async def main():
         async with AsyncExitStack() as stack:
             for name in "ac":
-                service = flask_raft.serve(name, str(tmp_path / name), servers, "s")
+                service = serve(name, str(tmp_path / name), servers, "s")
                 store = await stack.enter_async_context(service)
             return await asyncio.wait_for(store.increment("count"), 30)
 
