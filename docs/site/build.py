@@ -36,6 +36,7 @@ def site_path(source: Path) -> str:
     path = source.relative_to(ROOT).as_posix()
     if source.suffix == ".md":
         return path.removeprefix("docs/").replace("README.md", "index.md")
+    path = path.removeprefix(".")  # Zensical omits hidden folders.
     return f"source/{path}" if source.suffix in DOWNLOADS else f"source/{path}.md"
 
 
