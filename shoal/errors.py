@@ -1,4 +1,4 @@
-"""The base class `ShoalError`, and general exceptions of `Member` and `Node`.
+"""The base class `ShoalError`, and general exceptions of members and coordinators.
 
 The exceptions of the store and of locks are in `shoal.coordination.errors`.
 
@@ -77,10 +77,10 @@ class Refused(ShoalError):
 
 
 class NotRunning(ShoalError):
-    """The member or node has not been started, has stopped, or was inherited through `fork`.
+    """The coordinator or member has not started, has stopped, or was inherited through `fork`.
 
-    An inherited member or node runs only in the parent process. A member or node stops when it
-    leaves the cluster, or after a fatal error such as a failed disk.
+    An inherited one runs only in the parent process. A coordinator or member stops when its block
+    ends, when it leaves the cluster, or after a fatal error such as a failed disk.
     """
 
 

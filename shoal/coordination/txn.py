@@ -1,11 +1,11 @@
-"""Operations and conditions for `Node.transact`.
+"""Operations and conditions for a coordinator's `transact`.
 
 The following transaction completes a task, provided that the caller still holds a lock. `hold` is
 the value from `async with lock as hold`. The `ttl` is in seconds.
 
     from shoal import txn
 
-    moved = await node.transact(
+    moved = await store.transact(
         txn.put("done/17", b"", ttl=3600.0),
         txn.delete("todo/17"),
         when=[txn.exists("todo/17"), txn.holding(hold)],
@@ -34,7 +34,7 @@ __all__ = [
 
 
 def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | None = None) -> Put:
-    """Return a transaction operation that writes a key, like `Node.put`.
+    """Return a transaction operation that writes a key, like a coordinator's `put`.
 
     In this operation's result, the `entry` attribute is the new entry.
     """
@@ -43,7 +43,7 @@ def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | 
 
 
 def delete(key: str, *, if_revision: int | None = None) -> Delete:
-    """Delete a key, like `Node.delete`.
+    """Delete a key, like a coordinator's `delete`.
 
     In this operation's result, the `count` attribute is the number of deleted keys.
     """
@@ -56,7 +56,9 @@ def delete_all(prefix: str) -> DeleteRange:
     In this operation's result, the `count` attribute is the number of deleted keys.
     """
     if not check_text("prefix", prefix):
-        raise ValueError("the prefix is empty: use Node.delete_all(everything=True) for all keys")
+        raise ValueError(
+            "the prefix is empty: use the coordinator's delete_all(everything=True) for all keys"
+        )
     return DeleteRange(prefix)
 
 
