@@ -6,6 +6,7 @@ import asyncio
 import inspect
 import logging
 import sys
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from contextvars import ContextVar
@@ -29,7 +30,8 @@ HAND_BACK_TIME: Final = 4 * RELEASE_TIMEOUT
 #: Seconds between the attempts to take a job during an outage, and between the warnings about it.
 OUTAGE_PAUSE, WARNING_INTERVAL = 0.5, 60.0
 
-#: The worker whose handler is the calling task, or has started it.
+#: The worker whose handler is the calling task, or has started it. A task or thread that inherits
+#: this variable can outlive the worker.
 WORKER: Final[ContextVar[Worker[Any] | None]] = ContextVar("worker", default=None)
 
 
@@ -55,6 +57,7 @@ class Worker(Generic[_J]):
 
     Attributes:
         is_out_of_time: Whether the grace period has ended.
+        ended_at: The value of `time.monotonic` at the end of `run`.
     """
 
     def __init__(
@@ -66,7 +69,7 @@ class Worker(Generic[_J]):
         is_stop_set: Callable[[], bool],
     ) -> None:
         self.concurrency = check_count("concurrency", concurrency, 1)
-        self.is_out_of_time = False
+        self.is_out_of_time, self.ended_at = False, inf
         self._take, self._label, self._is_stop_set = take, label, is_stop_set
         self._grace = check_timeout(grace, "grace")
         self._is_stopping = False
@@ -99,6 +102,7 @@ class Worker(Generic[_J]):
             finally:
                 with timeouts.shield_from_anyio():
                     outcomes = await self._end(tasks)
+                    self.ended_at = time.monotonic()
         if not stop.cancelled() and stop.done():
             stop.result()
         for outcome in outcomes:

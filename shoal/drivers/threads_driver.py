@@ -38,6 +38,7 @@ from shoal.drivers.shared import (
     stream_timeout,
     unsent_datagrams,
 )
+from shoal.engine.executor import start_thread
 from shoal.net.sockets import tcp_connection
 
 #: The maximum number of inputs queued for the owner thread.
@@ -175,7 +176,7 @@ class Driver(Generic[_M]):
         try:
             self._start(self._receive)
             self._start(self._accept)
-            self._owner.start()
+            start_thread(self._owner)
         except _NO_THREAD:
             self._stopped.set()
             self._close_sockets()

@@ -63,10 +63,12 @@ class ThreadsEngine(Protocol):
 
     is_forked: bool
 
-    def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
+    def wait(
+        self, work: Coroutine[Any, Any, _T], *, until: Callable[[], float] | None = None
+    ) -> _T:
         """Run a coroutine on the background I/O thread, and block until it returns its result.
 
-        `until` is a deadline in `time.monotonic` seconds, or None for no deadline.
+        `until` returns the deadline in `time.monotonic` seconds, which may move later.
         """
 
     def ask(self, question: Callable[[], _T]) -> _T:

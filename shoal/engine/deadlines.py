@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from math import inf
+from time import monotonic
 from types import TracebackType
 from typing import Final
 
@@ -178,3 +179,21 @@ class Limit(Timer):
             assert task is not None
             if task.uncancel() <= self._cancelling and kind is asyncio.CancelledError:
                 raise TimeoutError from error
+
+
+class MovingLimit(Limit):
+    """A `Limit` at `deadline()`, a value of `time.monotonic` that any thread may move later."""
+
+    __slots__ = ("_deadline", "_known")
+
+    def __init__(self, clock: DeadlineClock, deadline: Callable[[], float]) -> None:
+        self._deadline, self._known = deadline, deadline()
+        super().__init__(clock, clock.time() + self._known - monotonic())
+
+    def _end(self) -> None:
+        before, self._known = self._known, self._deadline()
+        if self._known == before:
+            super()._end()
+        elif self._task is not None and self._known < inf:
+            self.until += self._known - before
+            self._clock.begin(self)

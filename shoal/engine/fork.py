@@ -11,10 +11,12 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import NoReturn
 from weakref import WeakMethod
 
-_held: list[WeakMethod[Callable[[], Iterable[int]]]] = []
+#: Any thread adds and removes items, each in one atomic operation.
+_held: dict[object, WeakMethod[Callable[[], Iterable[int]]]] = {}
 
 
 def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
@@ -25,8 +27,8 @@ def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
     Args:
         descriptors: A bound method that returns the descriptors. The method is referenced weakly.
     """
-    _held[:] = [method for method in _held if method() is not None]
-    _held.append(WeakMethod(descriptors))
+    key = object()
+    _held[key] = WeakMethod(descriptors, partial(_held.pop, key))  # the reference is the default
 
 
 def _let_go() -> None:
@@ -36,7 +38,7 @@ def _let_go() -> None:
     If a number were reused, its old owner would later close an unrelated file.
     """
     nothing = os.open(os.devnull, os.O_RDWR)
-    for held in _held:
+    for held in _held.copy().values():
         descriptors = held()
         for descriptor in () if descriptors is None else tuple(descriptors()):
             with suppress(OSError):

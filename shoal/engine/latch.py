@@ -27,7 +27,7 @@ class Latch:
     def set(self) -> None:
         """Set the latch, and schedule each subscribed callback on its subscriber's event loop."""
         self.is_set = True  # set the flag first, because `subscribe` checks the flag last
-        for callback in tuple(self._subscribers):
+        for callback in self._subscribers.copy():  # without the GIL, `tuple` is not atomic
             self._schedule(callback)
 
     def subscribe(self, callback: Callable[[], object]) -> None:

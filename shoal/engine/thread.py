@@ -14,13 +14,12 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent import futures
 from contextlib import suppress
-from time import monotonic
 from typing import Any, TypeVar
 
 from shoal import timeouts
 from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
-from shoal.engine.deadlines import DeadlineClock
-from shoal.engine.executor import Threads
+from shoal.engine.deadlines import DeadlineClock, MovingLimit
+from shoal.engine.executor import Threads, start_thread
 from shoal.engine.fork import let_go_in_children
 from shoal.engine.loop import Loop
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
@@ -97,7 +96,7 @@ class ThreadEngine:
         self._when_ended: list[Callable[[], object]] = []
         self.is_forked = self.is_over = False
         self._thread = threading.Thread(target=self._work, name="shoal", daemon=True)
-        self._thread.start()
+        start_thread(self._thread)
         self._started.wait()
         if self._failure:
             text = f"cannot start the background event loop for members and nodes: {self._failure}"
@@ -168,16 +167,18 @@ class ThreadEngine:
         finally:
             self.resume()
 
-    def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
+    def wait(
+        self, work: Coroutine[Any, Any, _T], *, until: Callable[[], float] | None = None
+    ) -> _T:
         """Run a coroutine on the background I/O thread; block the caller until the coroutine ends.
 
         Ctrl-C cancels the coroutine.
 
         Args:
             work: The coroutine.
-            until: The deadline, as a value of `time.monotonic()`. At the deadline, the coroutine is
-                cancelled and `TimeoutError` is raised. The timeout may occur later if the I/O
-                thread's event loop is blocked in the meantime.
+            until: Returns the deadline, a value of `time.monotonic()` that may move later. At the
+                deadline, the coroutine is cancelled and `TimeoutError` is raised. The timeout may
+                occur later if the I/O thread's event loop is blocked in the meantime.
         """
         self._check(work)
         if threading.get_ident() == self._thread.ident and not self.is_over:
@@ -237,8 +238,8 @@ class ThreadEngine:
         """Resume the background I/O thread after `pause`."""
         self._lock.release()
 
-    async def _limited(self, work: Coroutine[Any, Any, _T], until: float) -> _T:
-        with self._clock.limit(self._clock.time() + until - monotonic()):
+    async def _limited(self, work: Coroutine[Any, Any, _T], until: Callable[[], float]) -> _T:
+        with MovingLimit(self._clock, until):
             return await work
 
     def _check(self, work: Coroutine[Any, Any, Any] | None = None) -> None:
@@ -285,11 +286,10 @@ class ThreadEngine:
 
     def _wake_callers(self) -> None:
         """Wake the event loops of the callers whose results are ready."""
-        callers, self.answered = self.answered, set()
-        for caller in callers:
+        while self.answered:  # after the stop, several threads add and remove callers
             try:  # noqa: SIM105 - faster than `suppress`
-                caller.wake()
-            except RuntimeError:  # the caller's loop is closed
+                self.answered.pop().wake()
+            except (KeyError, RuntimeError):  # another thread took it, or its loop is closed
                 pass
 
     # --- lifecycle

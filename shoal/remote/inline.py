@@ -9,17 +9,21 @@ blocking I/O. When the coroutine needs an event loop, for example after a failur
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import closing
 from contextvars import ContextVar
+from threading import get_ident
 from types import coroutine
 from typing import Any, TypeVar
 
 _T = TypeVar("_T")
 
-_inline = ContextVar("inline", default=False)
+#: Holds the caller's thread ID until the coroutine suspends. Other threads can inherit the list.
+_inline: ContextVar[Sequence[int]] = ContextVar("inline", default=())
 
-is_inline = _inline.get
+
+def is_inline() -> bool:
+    return get_ident() in _inline.get()
 
 
 @coroutine
@@ -40,13 +44,14 @@ def run_inline(
 
     If the coroutine suspends, `finish` runs the rest of the coroutine on an event loop.
     """
-    token = _inline.set(True)
+    token = _inline.set(caller := [get_ident()])
     try:
         work.send(None)
     except StopIteration as done:
         result: _T = done.value
         return result
     finally:
+        caller.clear()
         _inline.reset(token)
     return finish(_resume(work))
 

@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
+from math import inf
 from threading import Event, current_thread, get_ident
 from typing import Any, Generic, Protocol, Self, TypeVar
 
@@ -26,7 +28,19 @@ _T = TypeVar("_T")
 _T_co = TypeVar("_T_co", covariant=True)
 _Original = TypeVar("_Original")
 
-_deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
+
+class _Block:
+    """One `timeout` block. It is mutable, because a copy of the context can outlive the block.
+
+    Attributes:
+        until: The deadline of the calls that began in the block.
+    """
+
+    def __init__(self, until: float) -> None:
+        self.until, self.is_open = until, True
+
+
+_blocks: ContextVar[tuple[_Block, ...]] = ContextVar("timeout_blocks", default=())
 
 
 @contextmanager
@@ -36,21 +50,37 @@ def timeout(seconds: float | None) -> Iterator[None]:
     A call in flight is then cancelled, so a write may or may not have been applied. The timeout
     does not apply to releasing a lock, stopping a member, or reading local state such as `members`.
     `seconds=None` sets no limit.
+
+    The deadline is a context variable. It reaches the tasks and threads that inherit the block's
+    context, such as that of `asyncio.to_thread`, and ends there when the block ends. If the block
+    raises, their calls in flight keep the deadline.
     """
     # A negative value means that the deadline has passed.
     if not isinstance(seconds, int | float) or not seconds < 0:
         seconds = check_timeout(seconds)
-    ends = _deadline.get(), None if seconds is None else time.monotonic() + seconds
-    token = _deadline.set(min((end for end in ends if end is not None), default=None))
+    block = _Block(inf if seconds is None else time.monotonic() + seconds)
+    token = _blocks.set((*_limiting_blocks(), block))
     try:
         yield
+        # Not after an exception: a cancelled `to_thread` leaves a call that nothing else would end.
+        block.until = inf
     finally:
-        _deadline.reset(token)
+        block.is_open = False
+        _blocks.reset(token)
+
+
+def _limiting_blocks() -> tuple[_Block, ...]:
+    blocks = _blocks.get()
+    return blocks and tuple(each for each in blocks if each.is_open and each.until < inf)
+
+
+def _earliest(blocks: tuple[_Block, ...]) -> float:
+    return min(each.until for each in blocks)
 
 
 def has_deadline() -> bool:
     """Return whether an enclosing `with timeout(...)` block has set a deadline."""
-    return _deadline.get() is not None
+    return bool(_limiting_blocks())
 
 
 class BlockingWrapper(PublicObject, Generic[_Original]):
@@ -155,11 +185,11 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
 
         Ctrl-C, or the expiry of an enclosing `timeout` block, cancels the coroutine.
         """
-        until = _deadline.get()
+        until = partial(_earliest, blocks) if (blocks := _limiting_blocks()) else None
         try:
             try:
                 engine = self._running()
-                if until is not None and until <= time.monotonic():
+                if until is not None and until() <= time.monotonic():
                     raise TimeoutError  # noqa: TRY301
             except BaseException:
                 work.close()

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from math import inf
+from threading import Thread, get_ident
 from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
 
 from raft.statemachine import FailureCode
@@ -17,6 +17,7 @@ from shoal.coordination.acquisition import STOPPED
 from shoal.coordination.driver_drain import ENCLOSING
 from shoal.drivers import RequestError
 from shoal.engine.backend import ThreadsEngine
+from shoal.engine.executor import start_thread
 from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
 from shoal.sync.store import Coordinator
@@ -83,7 +84,7 @@ class DriverCoordinator(Coordinator[Any]):
         The `with` blocks of other threads get the coordinator's `grace`, which Ctrl-C ends early.
         After that, `is_held` is false, and their holds expire.
         """
-        if self._clean_up(self._service.add_caller(threading.get_ident())):
+        if self._clean_up(self._service.add_caller(get_ident())):
             super().stop()
             if self._service.failure is not None:
                 raise self._service.failure
@@ -170,7 +171,7 @@ class _Service:
             self.failure = self.failure or NotRunning("`serve` has ended before the stop")
             LOGGER.error("%s: the server has failed", self.name, exc_info=self.failure)
             self._ended.set()
-            threading.Thread(target=self._on_failure, args=[self.failure], daemon=False).start()
+            start_thread(Thread(target=self._on_failure, args=[self.failure], daemon=False))
 
     async def guard(self, work: Coroutine[Any, Any, _T], holds: tuple[Latch, ...]) -> _T:
         """Await `work` under the calling thread's `holds`, until `serve` ends."""

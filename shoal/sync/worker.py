@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from shoal.coordination.queue import Job
 from shoal.coordination.worker import Worker, WrongHandler, check_handler
+from shoal.engine.executor import start_thread
 from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
 from shoal.sync.blocking import BlockingWrapper
@@ -54,7 +55,7 @@ class HandlerThreads:
         try:
             for number in range(concurrency):
                 name = f"shoal-worker-{number}"
-                threading.Thread(target=self._serve, name=name, daemon=True).start()
+                start_thread(threading.Thread(target=self._serve, name=name, daemon=True))
             wrapper._run(run())
         finally:
             try:

@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 
 from shoal.drivers.raft_common.descriptors import DescriptorWait, WaitAbandoned
 from shoal.drivers.raft_common.gil import GilSharing
+from shoal.engine.executor import start_thread
 from shoal.platforms import wait_for_descriptors
 
 Callback: TypeAlias = Callable[[Any], object]
@@ -88,7 +89,7 @@ class Worker:
         self._gil.threads.append(self._current_job)
         # A daemon, so that a hung disk cannot keep the process alive.
         self.thread = Thread(target=self._work, name=name, daemon=True)
-        self.thread.start()
+        start_thread(self.thread)
 
     def run(self, job: Callable[[], Any], then: Callback | None) -> None:
         """Queue `job`, and pass its result to `then` on the loop. None ends the thread instead."""

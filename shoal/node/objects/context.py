@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextvars import ContextVar
 from random import Random, SystemRandom
 from typing import Final
@@ -24,8 +25,10 @@ class CommandContext:
     random: Random | None = None
 
 
-CURRENT: Final[ContextVar[CommandContext | None]] = ContextVar("shoal_command", default=None)
-VERSION: Final[ContextVar[int]] = ContextVar("shoal_version", default=VERSION_MAX)
+#: Each is a list whose one item is removed when the call ends, because a thread that the method has
+#: started may inherit the variable.
+CURRENT: Final[ContextVar[Sequence[CommandContext]]] = ContextVar("shoal_command", default=())
+VERSION: Final[ContextVar[Sequence[int]]] = ContextVar("shoal_version", default=())
 
 
 def command_time() -> float:
@@ -35,7 +38,7 @@ def command_time() -> float:
     `@shoal.writes` method that a server executes, for example in a read or a unit test, this
     function returns `time.time()`.
     """
-    context = CURRENT.get()
+    context = next(iter(CURRENT.get()), None)
     return time.time() if context is None else context.time
 
 
@@ -47,7 +50,7 @@ def command_version() -> int:
     earlier. In a direct call of the method, as in a unit test, the result is the highest possible
     version.
     """
-    return VERSION.get()
+    return next(iter(VERSION.get()), VERSION_MAX)
 
 
 def command_random() -> Random:
@@ -57,7 +60,7 @@ def command_random() -> Random:
     generates the same numbers. The numbers are not suitable for secrets. If no command is running,
     this function returns a `random.SystemRandom`.
     """
-    context = CURRENT.get()
+    context = next(iter(CURRENT.get()), None)
     if context is None:
         return SystemRandom()
     if context.random is None:

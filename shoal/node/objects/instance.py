@@ -455,10 +455,11 @@ class Instance:
         self._time = max(self._time, time)
         responses = []
         for number, arguments in enumerate(calls):
-            token = CURRENT.set(CommandContext(self._time, seed + number))
+            token = CURRENT.set(current := [CommandContext(self._time, seed + number)])
             try:
                 response, summary = self._call(method, arguments, version, RESULT_BYTES_MAX)
             finally:
+                current.clear()
                 CURRENT.reset(token)
             self._history = crc32(summary, self._history)
             responses.append(response)
@@ -496,7 +497,7 @@ class Instance:
 
         The summary of an exception is its class name, because messages vary between releases.
         """
-        token, self.running = VERSION.set(version), Run(method.title)
+        token, self.running = VERSION.set(current := [version]), Run(method.title)
         try:
             result = method.function(self._value, **arguments)
         except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
@@ -504,6 +505,7 @@ class Instance:
             return response, type(error).__name__.encode()
         finally:
             self.running = None
+            current.clear()
             VERSION.reset(token)
         try:
             data = method.encode_result(result)

@@ -9,6 +9,8 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread, current_thread
 from typing import Final
 
+from shoal.engine.executor import start_thread
+
 #: Up to this many threads start at once. Each further one starts when work has waited `DELAY`
 #: seconds, so that a slow method delays only its own object.
 EAGER_THREADS: Final = 4
@@ -52,7 +54,7 @@ class Workers:
 
     def _grow(self, *, is_due: bool) -> None:
         if is_due:
-            Thread(target=self._run, name="shoal-objects", daemon=True).start()
+            start_thread(Thread(target=self._run, name="shoal-objects", daemon=True))
             self._threads += 1
             self._spare += 1
         if self._spare < 0 and self._timer is None:

@@ -346,13 +346,15 @@ class Host:
         """
         self.world.later(0.0, self.world.ambushes.pop(point), self, where)
 
-    def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
+    def wait(
+        self, work: Coroutine[Any, Any, _T], *, until: Callable[[], float] | None = None
+    ) -> _T:
         """Run a coroutine on the simulated I/O thread, and block until the coroutine ends."""
         thread = current_thread()
         if thread is None:
             work.close()
             refuse("a blocking call in an async function")
-        limited = work if until is None else _limited(work, until)
+        limited = work if until is None else _limited(work, until())
         with closing(work), closing(limited):  # a killed process starts neither
             return cast("_T", thread.wait(self.run(limited, current_call(work))))
 

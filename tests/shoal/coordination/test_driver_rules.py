@@ -152,6 +152,29 @@ async def test_worker(one, two):
     assert await handover(lock(two)) == DELAYED
 
 
+@pytest.mark.parametrize(("begins", "outcome"), [(0, DELAYED), (10, RELEASED)])
+def test_worker_covers_a_handlers_task_only_for_holds_from_before_its_end(begins, outcome):
+    @on_followers(grace=1)
+    async def test(one, two):
+        async def background():
+            await asyncio.sleep(begins)
+            await inside(lock(one))
+
+        async def handle(_):
+            tasks.append(asyncio.create_task(background()))
+
+        stop, tasks = asyncio.Event(), []
+        await one.queue("q").put(b"")
+        worker = await started(one.queue("q").work(handle, grace=1, stop=stop))
+        stop.set()
+        await worker
+        await asyncio.sleep(20)
+        tasks[0].cancel()
+        assert await handover(lock(two)) == outcome
+
+    test()
+
+
 @pytest.mark.parametrize("stops", [False, True])
 @pytest.mark.parametrize("form", FORMS)
 def test_main_task(form, stops, caplog):

@@ -18,7 +18,7 @@ class Owner(fork.ProcessBound):
 
 
 def test_only_the_descriptors_of_live_owners_are_replaced(tmp_path, monkeypatch):
-    monkeypatch.setattr(fork, "_held", [])
+    monkeypatch.setattr(fork, "_held", {})
     with (tmp_path / "owned").open("wb") as owned, (tmp_path / "other").open("wb") as other:
         owner = Owner(owned)
         Owner(other)

@@ -7,6 +7,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, nullcontext, suppress
+from contextvars import Context
 from textwrap import dedent
 
 import pytest
@@ -108,7 +109,8 @@ def test_a_block_finishes_during_the_stop_and_releases_its_hold(server, other, p
         with suppress(KeyError), RECIPES[kind](store) as hold:
             stop = pool.submit(store.stop)
             wait_for_the_stop(store)
-            assert isinstance(pool.submit(store.lock("new").acquire).exception(), shoal.NotRunning)
+            outsider = pool.submit(Context().run, store.lock("new").acquire)
+            assert isinstance(outsider.exception(), shoal.NotRunning)
             with store.lock("inner"):
                 store.put("k", b"")
             assert hold.is_held
