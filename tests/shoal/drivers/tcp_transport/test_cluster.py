@@ -3,13 +3,14 @@
 import asyncio
 import socket
 import time
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
+from itertools import pairwise
 
 import pytest
 
 import shoal.testing
-from raft import Config, LeaderChanged
+from raft import Config
 from raft.codec import encode
 from raft.messages import ReadIndex
 from raft.statemachine import MemoryStorage, Settings
@@ -269,15 +270,10 @@ async def test_a_busy_link_recovers_after_its_round_trip_has_grown(cluster):
             assert 100_000 * len(b.received) > 0.75 * 4 * link.rate
 
 
-@pytest.mark.parametrize(("rate", "delay"), [(125e3, 0.005), (250e3, 0.05)])
-@virtual
-async def test_heartbeats_wait_little_if_two_connections_fill_one_uplink(cluster, rate, delay):
-    async def heartbeats(to, receiver):
-        for number in range(50):
-            a.send(to, heartbeat := encode(ReadIndex("a", to, 1, number)))
-            waits.append(await until(lambda sent=heartbeat: sent in receiver.received))
-
-    waits, addresses = [], {"a": A, "b": B, "c": C}
+@asynccontextmanager
+async def full_uplink(rate, delay, head_start=0):
+    """Yield a sender whose two connections fill its uplink, and the receivers by name."""
+    addresses = {"a": A, "b": B, "c": C}
     async with Proxies(rate=rate, delay=delay) as uplink:
         relayed = {to: await uplink.relay("a", to, addresses[to]) for to in "bc"}
         async with (
@@ -285,37 +281,43 @@ async def test_heartbeats_wait_little_if_two_connections_fill_one_uplink(cluster
             running("b", addresses) as b,
             running("c", addresses) as c,
         ):
-            for to in "bc" * 50:
-                a.send(to, bytes(100_000))
-            await asyncio.gather(heartbeats("b", b), heartbeats("c", c))
+            for to in "bc":
+                for _ in range(60):
+                    a.send(to, bytes(100_000))
+                await asyncio.sleep(head_start)
+            yield a, {"b": b, "c": c}
             assert all(link._queue for link in a._links.values())
+
+
+@pytest.mark.parametrize(("rate", "delay"), [(125e3, 0.005), (250e3, 0.05)])
+@virtual
+async def test_heartbeats_wait_little_if_two_connections_fill_one_uplink(cluster, rate, delay):
+    async def heartbeats(to):
+        for number in range(50):
+            a.send(to, heartbeat := encode(ReadIndex("a", to, 1, number)))
+            waits.append(await until(lambda sent=heartbeat: sent in receivers[to].received))
+
+    waits = []
+    async with full_uplink(rate, delay) as (a, receivers):
+        await asyncio.gather(*map(heartbeats, receivers))
 
     assert max(waits) < 0.8 * Config().election_timeout
 
 
 @pytest.mark.parametrize("rate", [32e3, 125e3])
 @virtual
-async def test_a_follower_that_returns_to_a_full_uplink_causes_no_election(cluster, rate):
-    """Its new connection takes the other one's queue for a part of its round trip."""
+async def test_a_second_connection_on_a_full_uplink_silences_no_follower(cluster, rate):
+    """It takes the first one's queue for a part of its round trip, so the queue grows."""
+    heard = {"b": [], "c": []}
+    async with full_uplink(rate, 0.02, head_start=2) as (a, receivers):
+        for to, times in heard.items():
+            receivers[to].server.receive = lambda _, times=times: times.append(time.monotonic())
+            times.append(time.monotonic())
+        for number in range(400):
+            for to in heard:
+                a.send(to, encode(ReadIndex("a", to, 1, number)))
+            await asyncio.sleep(0.1)
+        end = time.monotonic()
 
-    async def write():
-        while True:
-            await leader.submit(noise(int(rate / 2)))
-
-    def note(event):
-        if isinstance(event, LeaderChanged):
-            changes.append(event)
-
-    changes = []
-    async with Cluster(lambda: PLAINTEXT, rate=rate, delay=0.02) as servers:
-        leader, follower, _ = await servers.form(on_event=note)
-        await servers.stop(follower.name)
-        writers = [asyncio.create_task(write()) for _ in range(4)]
-        await asyncio.sleep(3)
-        follower = await servers.start(follower.name, on_event=note)
-        await until(lambda: follower.leader)
-        changes.clear()
-        await asyncio.sleep(30)
-
-        assert all(each.cancel() for each in writers)
-        assert changes == []
+    for times in heard.values():
+        assert max(b - a for a, b in pairwise([*times, end])) < Config().election_timeout
