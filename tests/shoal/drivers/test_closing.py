@@ -64,9 +64,10 @@ def test_a_connection_is_closed_at_any_step_of_its_acceptance(listen, iterations
 
 
 @on_both_loops
-def test_a_listener_closes(run):
+@pytest.mark.parametrize("listen", [driver, rpc_server])
+def test_a_listener_closes(run, listen):
     async def main():
-        listener, address, _ = await driver()
+        listener, address, _ = await listen()
         await listener.close()
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(address)
