@@ -1,4 +1,4 @@
-"""The differences between Linux, macOS, the BSDs and Windows.
+"""The differences between Linux, macOS, the BSDs and Windows, and between builds of Python.
 
 Other modules call these functions instead of `fcntl`, `resource`, `os.fsync`, `os.killpg` and
 `loop.add_signal_handler`.
@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
+from contextvars import Context
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -60,6 +61,20 @@ _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, 
 #: ERROR_INVALID_FUNCTION, ERROR_ACCESS_DENIED, ERROR_INVALID_HANDLE, ERROR_SHARING_VIOLATION,
 #: ERROR_NOT_SUPPORTED and ERROR_INVALID_PARAMETER.
 _CANNOT_FLUSH: Final = frozenset({1, 5, 6, 32, 50, 87})
+
+
+def start_thread(thread: threading.Thread) -> None:
+    """Start a thread that runs the application's code, with an empty context.
+
+    On free-threaded Python, it would otherwise inherit the caller's context variables, such as a
+    deadline, or a `decimal` precision that would make one replica's results differ.
+    """
+    _new_context().run(thread.start)
+
+
+def _new_context() -> Context:
+    """The simulator replaces this function, because it finds a thread's process in the context."""
+    return Context()
 
 
 class _ThisThread(threading.local):

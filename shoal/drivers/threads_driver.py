@@ -38,8 +38,8 @@ from shoal.drivers.shared import (
     stream_timeout,
     unsent_datagrams,
 )
-from shoal.engine.executor import start_thread
 from shoal.net.sockets import tcp_connection
+from shoal.platforms import start_thread
 
 #: The maximum number of inputs queued for the owner thread.
 INBOX = 256

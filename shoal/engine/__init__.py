@@ -8,7 +8,7 @@
 | `latch` | a one-time signal between threads and event loops |
 | `backend` | selects where members run: on the background I/O thread, or in a simulator |
 | `deadlines` | timeouts that exclude the time in which their event loop was blocked |
-| `executor` | starts threads, and runs each blocking call in a new one |
+| `executor` | runs each blocking call in a new thread |
 | `fork` | closes inherited file descriptors in a forked child |
 | `public` | keeps deprecated names working, but hides them from `help()` and editors |
 """

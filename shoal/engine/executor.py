@@ -1,4 +1,4 @@
-"""Starts threads, and runs each blocking call in a new one.
+"""Runs each blocking call in a new thread.
 
 The standard executors are not used, because they reject work once the main thread has exited. Other
 threads and `atexit` handlers may still need to make blocking calls after the main thread has
@@ -9,26 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextvars import Context
 from threading import Thread
 from typing import ParamSpec, TypeVar
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-
-
-def start_thread(thread: Thread) -> None:
-    """Start a thread that runs the application's code, with an empty context.
-
-    On free-threaded Python, it would otherwise inherit the caller's context variables, such as a
-    deadline, or a `decimal` precision that would make one replica's results differ.
-    """
-    _new_context().run(thread.start)
-
-
-def _new_context() -> Context:
-    """The simulator replaces this function, because it finds a thread's process in the context."""
-    return Context()
 
 
 def in_thread(function: Callable[_P, _T], /, *args: _P.args, **options: _P.kwargs) -> Future[_T]:

@@ -19,12 +19,12 @@ from typing import Any, TypeVar
 from shoal import timeouts
 from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
 from shoal.engine.deadlines import DeadlineClock, MovingLimit
-from shoal.engine.executor import Threads, start_thread
+from shoal.engine.executor import Threads
 from shoal.engine.fork import let_go_in_children
 from shoal.engine.loop import Loop
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
 from shoal.errors import NotRunning
-from shoal.platforms import DefaultSelector
+from shoal.platforms import DefaultSelector, start_thread
 
 
 class Selector(DefaultSelector):

@@ -17,9 +17,9 @@ from shoal.coordination.acquisition import STOPPED
 from shoal.coordination.driver_drain import ENCLOSING
 from shoal.drivers import RequestError
 from shoal.engine.backend import ThreadsEngine
-from shoal.engine.executor import start_thread
 from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
+from shoal.platforms import start_thread
 from shoal.sync.store import Coordinator
 
 LOGGER = logging.getLogger("shoal.node")

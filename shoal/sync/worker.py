@@ -12,9 +12,9 @@ from typing import Any, Final, TypeAlias
 
 from shoal.coordination.queue import Job
 from shoal.coordination.worker import Worker, WrongHandler, check_handler
-from shoal.engine.executor import start_thread
 from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
+from shoal.platforms import start_thread
 from shoal.sync.blocking import BlockingWrapper
 
 #: Seconds between two checks of `stop`. A signal handler that sets an `Event` can deadlock with a

@@ -16,8 +16,7 @@ from typing import Any, TypeAlias
 
 from shoal.drivers.raft_common.descriptors import DescriptorWait, WaitAbandoned
 from shoal.drivers.raft_common.gil import GilSharing
-from shoal.engine.executor import start_thread
-from shoal.platforms import wait_for_descriptors
+from shoal.platforms import start_thread, wait_for_descriptors
 
 Callback: TypeAlias = Callable[[Any], object]
 #: A function for the thread, and the callback for its result. The last job has no callback.
