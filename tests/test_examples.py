@@ -194,6 +194,8 @@ def commands(name):
     docstring = ast.get_docstring(ast.parse(PROGRAMS[name].read_bytes()))
     documented = re.findall(r"(?m)^ *((?:python |curl |printf |export |\w+=).*)", docstring)
     text = "\n".join(LONG[name][1:] or documented).replace("redis://127.0.0.1", "memory://")
+    # Each command gets its own shell, but all servers need the same secret.
+    text = re.sub(r"\$\((openssl .*)\)", lambda found: subprocess.getoutput(found[1]), text)
     if "127.0.0.2" in text:  # The program has fixed ports.
         return text.replace("127.0.0.", "127.{}.{}.".format(*divmod(free_port(), 256))).splitlines()
     port = cache(lambda _: str(free_port()))
