@@ -1,7 +1,11 @@
 """Lets the attempts of a `RemoteClient` share calls.
 
-`docs/reference/raft.md` specifies the format. No msgpack value begins with its marker, so a server
-that does not know it takes a batch for one malformed request, and executes no part of it.
+A batch is the byte `0xC1`, followed by a msgpack array of requests as `bin` values. Its reply has
+the same form and order. An empty value is an omitted reply, whose command may have been executed.
+No part of an invalid batch is executed, and an invalid reply counts as lost.
+
+No msgpack value begins with `0xC1`, so a server that does not know batches takes one for a single
+malformed request.
 """
 
 from __future__ import annotations

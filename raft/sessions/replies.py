@@ -1,7 +1,15 @@
 """A server's replies to the requests of remote clients.
 
-`docs/reference/raft.md` specifies the format. A reply has the checksum of its request, so a client
-never takes the reply to one request for that of another.
+A reply is the msgpack array `[1, CRC-32 of the request, status, value, leader or nil]`. `Status`
+lists the statuses and their values. With the checksum, a client never takes the reply to one
+request for that of another.
+
+With status 1 or 4, a sixth element may list `[cluster ID, origin]` for the cluster and then its
+predecessors. With status 2, a seventh may be a retry-after, as an integer from 1 to 60,000
+milliseconds; the sixth is then an empty array. Clients ignore further elements.
+
+A slow server's redirect has status 2, and its reason begins with the fixed text
+`this server is much slower than the others`.
 
 Source: Raft dissertation 6.2 (leader hints) and 6.3.
 """

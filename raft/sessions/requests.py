@@ -3,6 +3,15 @@
 There are three request types. `raft.sessions.client` creates the `Command` requests; the
 application creates `Register` and `Close` itself. `raft.sessions.table` applies all three.
 
+A request is a msgpack array, which begins with the format version:
+
+    Register  [1, 0]
+    Close     [1, 1, session]
+    Command   [1, 2, session, serial, lowest unanswered serial, payload]
+
+Serial numbers start at 1, and the payload is a `bin`. The header `array 16`, in place of
+`fixarray`, lets a slow server redirect the command.
+
 Any change to the encoding needs a new format version, because a request in the log must mean the
 same to every replica. A replica treats a request with an unknown version as malformed, so clients
 may use a new version only once all replicas support that version.

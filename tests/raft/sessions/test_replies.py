@@ -8,6 +8,7 @@ from zlib import crc32
 import msgpack
 import pytest
 
+import raft.sessions.replies
 from raft import Drop, NotLeader, ProposalDropped
 from raft.sessions import (
     Close,
@@ -21,7 +22,6 @@ from raft.sessions import (
 from raft.sessions.replies import SLOW_SERVER, Reply, Status, decode_reply
 from raft.statemachine import InlineStateMachine, MemoryStorage, RequestCompleted
 from tests.raft.statemachine.support import Ledger
-from tests.support.source import ROOT
 
 
 def mutations(data, rng):
@@ -99,5 +99,5 @@ def test_every_damaged_request_gets_a_reply(seed):
     assert server.application.commands == []
 
 
-def test_the_reference_specifies_the_text_of_a_redirect():
-    assert f"`{SLOW_SERVER}`" in (ROOT / "docs/reference/raft.md").read_text(encoding="utf-8")
+def test_the_format_specifies_the_text_of_a_redirect():
+    assert f"`{SLOW_SERVER}`" in raft.sessions.replies.__doc__
