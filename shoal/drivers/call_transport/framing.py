@@ -1,9 +1,20 @@
 """Packs messages into bodies of a limited size, and restores them. Sans-I/O.
 
-`docs/reference/raft.md` specifies the format.
+The format is released. Sizes are in bytes, and integers are big-endian. A body that does not begin
+with 0xC1 is one bare message.
 
-A split message consists of two edges and the blocks between them, whose digest identifies it. With
-server IDs of up to 50 bytes, a retransmitted message differs only in its edges, which hold the
+    body            0xC1, version (1), CRC-32 of the records (4), up to 10,000 records
+    record          kind (1), length of the data (4), data
+    data of kind 0  a whole message, or a frame of `raft.groups`
+    data of kind 1  SHA-256 of all blocks (32), their count (4), index of this record's first
+                    block (4), head (128), tail (128), consecutive blocks
+
+A body may have no records. After an overdue call, up to 16 such bodies find the pool's dead
+connections.
+
+A split message consists of two edges, its head and its tail, and the blocks between them, whose
+digest identifies it. The blocks are numbered from 0, and have 512 bytes; the last may be shorter.
+With server IDs of up to 50 bytes, a retransmitted message differs only in its edges, which hold the
 commit index or the request ID. It therefore fills the gaps of earlier copies.
 
 Different messages can have equal blocks too, as when two followers forward the same command. Once

@@ -1,6 +1,22 @@
 """The greeting and the frames of a connection. Sans-I/O.
 
-`docs/reference/raft.md` specifies the format.
+The format is released. After any TLS handshake, the connecting side sends a greeting. The other
+responds with its own, whose second name is empty; after a wrong version or name, it then closes the
+connection. Frames follow. Sizes are in bytes, integers are big-endian, and the version is 1.
+
+    greeting  `shoal-raft`, version (1), length of the rest (2), the sender's name, the expected
+              receiver's name; at most 1,024 bytes, and a later release may add fields
+    name      length (1), UTF-8
+    frame     kind (1), length of the data (3), up to 2 MiB of data
+
+    kind 0    from the connecting side: a body, as `call_transport/framing.py` specifies it
+    kind 1    from the connecting side: an empty ping, at least once each election timeout
+    kind 2    from the accepting side: an empty pong for each ping, which acknowledges the frames
+              before it
+    kind 3    from the accepting side: why it closes the connection, in UTF-8
+
+Any other frame closes the connection. To show a mismatch, a side without TLS responds to TLS with
+`shoal-raft`, and a side with TLS responds to plaintext with an alert.
 """
 
 from __future__ import annotations
