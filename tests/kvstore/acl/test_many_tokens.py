@@ -145,6 +145,20 @@ def test_a_replaced_policy_leaves_no_compiled_rules():
     assert acl._compiled_policies == acl._authorizers == {}
 
 
+def test_a_token_that_is_dropped_during_a_read_leaves_no_compiled_rules(monkeypatch):
+    acl = Acl(kv.AclMode.DENY)
+    acl.set_token(kv.Token("t", rules=(prefix("a"),)))
+
+    def compile_after_the_drop(policies):
+        acl.drop_token("t")
+        return compiled.CompiledPolicies(policies)
+
+    monkeypatch.setattr(access, "CompiledPolicies", compile_after_the_drop)
+
+    assert acl.authorizer("t").allows_key("a", READ)
+    assert acl._compiled_tokens == acl._authorizers == {}
+
+
 def test_a_range_is_denied_if_any_part_of_it_is():
     # The first rule of "narrow" loses to that of "wide", and must not end the search.
     store = guarded(
