@@ -52,6 +52,7 @@ async def fetch(
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
         context = ssl.create_default_context(cadata=authority or None)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_TIMEOUT)) as session,
             session.request(

@@ -55,6 +55,7 @@ def https_context(settings: Settings) -> ssl.SSLContext:
             f"tls_min_version: {settings.tls_min_version!r} is not one of {known}"
         )
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
     context.minimum_version = _VERSIONS[settings.tls_min_version]
     if settings.tls_cipher_suites:
         context.set_ciphers(":".join(map(_openssl_name, settings.tls_cipher_suites)))

@@ -52,6 +52,7 @@ def _version(flag: str, name: str) -> ssl.TLSVersion:
 
 def _build(settings: Settings) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
     _restrict(context, settings)
     # gRPC clients offer only "h2". A client that offers both, like `curl`, wants JSON or a
     # page.
