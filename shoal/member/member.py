@@ -205,11 +205,11 @@ class Member(PublicObject):
             except BaseException:
                 work.close()
                 raise
-        return await (work if self._engine is None else self._engine.run(work))
+        return await (work if (engine := self._engine) is None else engine.run(work))
 
     def _call(self, function: Callable[[], _T]) -> _T:
         """Call a function on the background I/O thread, and return its result."""
-        return function() if self._engine is None else self._engine.ask(function)
+        return function() if (engine := self._engine) is None else engine.ask(function)
 
     def _open_stream(self, open_: Callable[[], _Stream], empty: Callable[[], _Stream]) -> _Stream:
         """Return the iterator of events or query responses that `open_` creates.
@@ -237,9 +237,9 @@ class Member(PublicObject):
         Use this method to read several attributes of `core.machine` consistently. The function must
         not block or modify anything.
         """
-        if self._engine is None:
+        if (engine := self._engine) is None:
             return function(self._core)
-        return self._engine.look(lambda: function(self._core))
+        return engine.look(lambda: function(self._core))
 
     @property
     def machine(self) -> SerfAgent:

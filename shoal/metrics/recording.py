@@ -63,7 +63,7 @@ class Distribution:
         Only the latest `RECENT_MAX` values are considered.
         """
         begin = self._clock() - seconds
-        return sorted(value for at, value in tuple(self._recent) if at >= begin)
+        return sorted(value for at, value in self._recent.copy() if at >= begin)
 
     def histogram(self, labels: Labels = ()) -> Iterator[Sample]:
         """Yield the samples of a Prometheus histogram."""
@@ -91,7 +91,7 @@ class Distribution:
         """
         other = Distribution((), self._clock)
         other.count, other.sum = self.count, self.sum * factor
-        other._recent.extend((at, value * factor) for at, value in tuple(self._recent))
+        other._recent.extend((at, value * factor) for at, value in self._recent.copy())
         return other
 
     def _totals(self, labels: Labels) -> Iterator[Sample]:

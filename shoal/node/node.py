@@ -321,8 +321,8 @@ class _NodeStore(ShoalBackend):
 
         Any thread may call this method.
         """
-        if self.own_client is not None:
-            mailbox, client = self.own_client
+        if (own := self.own_client) is not None:
+            mailbox, client = own
             with suppress(RuntimeError):  # the loop is closed
                 mailbox.post(client.end, str(reason))
 

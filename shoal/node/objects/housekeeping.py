@@ -149,7 +149,7 @@ class Housekeeping:
         for done, instance in enumerate(sorted(sizes, key=sizes.__getitem__)):
             share = left // (len(sizes) - done)
             left -= min(share, sizes[instance])
-            if instance.running is None or not instance.running.is_slow:
+            if (run := instance.running) is None or not run.is_slow:
                 self._scheduler.schedule(instance, partial(instance.trim_results, retained, share))
 
     # --- the manifest

@@ -27,6 +27,7 @@ from shoal.drivers import RaftDriver
 from shoal.engine import fork
 from shoal.engine.latch import Latch
 from shoal.engine.thread import ThreadEngine
+from shoal.metrics import Distribution
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
@@ -147,6 +148,12 @@ def test_a_latch_is_set_while_a_loop_subscribes():
 
     with ThreadPoolExecutor(1) as pool:
         repeat(lambda: asyncio.run(subscribe()))
+
+
+def test_threads_read_a_distribution_while_one_observes():
+    times = Distribution()
+    repeat(lambda: times.observe(1), times.since, lambda: times.scaled(2))
+    assert set(times.since()) == {1}
 
 
 def test_each_loop_is_refused_after_the_background_thread_has_stopped():
