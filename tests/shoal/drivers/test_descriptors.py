@@ -80,6 +80,7 @@ async def test_a_new_segment_waits(tmp_path, caplog):
         assert await outlast(caplog, lambda: fill(running.submit)) == b"4"
         assert not running.status().problems
     async with server(log(tmp_path)) as running:
+        await running.ready()
         assert await running.read(value) == 4
     assert caplog.text.count(WARNING) == 1
 
@@ -93,6 +94,7 @@ async def test_a_snapshot_waits(tmp_path, caplog, storage):
         await until(lambda: running.status().snapshot_index)
         assert await running.backup()
     async with server(storage(tmp_path)) as running:
+        await running.ready()
         assert await running.read(value) == 10
 
 
@@ -104,6 +106,7 @@ async def test_a_start_waits_to_read_its_files(tmp_path, caplog, storage):
 
     async def read():
         async with again:
+            await again.ready()
             return await again.read(value)
 
     again = server(storage(tmp_path))
