@@ -29,6 +29,13 @@ class MemberState:
     Drive the member as usual, also after `set` and `delete`. `Config.state_size_max` and
     `Config.states_size_max` limit the sizes.
 
+    Changes larger than a packet travel over TCP, from up to four peers at once, and an interrupted
+    transfer resumes. State also reaches a member that has only TCP, at the pace of the probes. A
+    deletion is remembered for up to an hour; a peer that missed it receives the whole map.
+
+    Among 5,000 members without a `MemberState`, a few with one can need minutes to find each other.
+    If a member answers UDP pings but no longer has one, its copy is dropped after a minute or two.
+
     >>> from memberlist.testing import Cluster
     >>> cluster = Cluster(seed=1)
     >>> states = {name: MemberState(cluster.machine(name)) for name in cluster.start(3)}
