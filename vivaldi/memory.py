@@ -67,6 +67,8 @@ class Memory:
     def from_json(cls, fields: object) -> Memory:
         """Create a `Memory` from a mapping that `to_json` returned.
 
+        Unknown fields are ignored, and a missing `Version` counts as 1.
+
         Raises:
             DecodeError: `fields` does not have the format that `to_json` returns, or has a newer
                 format version. This method does not check value ranges; `Client.restore` does.
