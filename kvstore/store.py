@@ -283,7 +283,11 @@ class Store(NoShallowCopy):
 
         This covers a `DeleteRange`, also in a transaction, and the end of a session. `apply` then
         returns the result without `changes`, and the store is `busy`. The next command, and any
-        read for which `delays` is true, first completes the deletion.
+        read for which `delays` is true, first completes the deletion. Readers thus never see a
+        partial deletion, but a read on another thread can damage the store.
+
+        After `apply`, call `resume` while `busy`, then exhaust `Watches.distributing`, and call
+        `free` while `unfreed`.
         """
         return self._state.sliced
 

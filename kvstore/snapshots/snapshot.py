@@ -138,7 +138,7 @@ class SnapshotWriter:
         ValueError: The view is already closed. Iteration also raises this error if the writer is
             closed before the last piece, or if the view is closed while rows remain to be read.
         Exception: `view.batches(since)` raised an exception, such as `CompactedRevision` if `since`
-            is too old. The writer closes the view and re-raises the exception.
+            is too old or revisions are consecutive. The writer closes the view and re-raises it.
     """
 
     def __init__(self, view: Source, *, since: int | None = None, compress: bool = False) -> None:
