@@ -347,7 +347,7 @@ def test_a_large_deletion_skips_the_watchers_that_know_of_it(monkeypatch):
     list(watches.distributing())
     watches.cancel(cancelled)
 
-    assert len(notified) == 2 * 2  # the first and the last change of one slice
+    assert len(notified) == 2  # Each gets only the first change.
     assert watches.poll(wait).result.count == 0
     assert sum(len(batch.events) for batch in iter(lambda: watches.poll(watch), None)) == 200
     store.apply(Put("old/again"))
