@@ -24,7 +24,11 @@ Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
 custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message. The same
 holds for the integer `origin`, with which `raft.statemachine` distinguishes clusters with equal
-IDs.
+IDs. A custom codec must also carry these uses of two responses:
+- `ProposeResponse` with `request` 0: the sender's application is `first_index` milliseconds behind;
+- `ProposeResponse` with `term` 0: a heartbeat came from another cluster (`request` 5), or was for
+  another server (`request` 6);
+- `ReadIndexResponse` with `request` 0: respond once `index` is applied, with `refused` set.
 
 Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` in
 `AppendEntries` is leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and

@@ -14,8 +14,11 @@ class Application(Protocol):
     The same commands must produce the same state and the same results on every server. An exception
     from `apply` stops every server, so report a bad command in the result.
 
-    A method that has a parameter `version` receives the version in force; see `SupportsVersions`.
-    In these protocols, `*args, **kwargs` stands for that parameter and for `now`.
+    The server passes two more arguments by name, for which `*args, **kwargs` stands in these
+    protocols. `now` is described in `SupportsTime`. `version` is the version in force; see
+    `SupportsVersions`. With `supported_versions`, every method that has this parameter receives it.
+    Otherwise, only a method that requires it does. `apply` may also take the version as its third
+    positional argument.
 
     The optional members are those of `SupportsQuery`, `SupportsDigest`, `SupportsVersions`,
     `SupportsUpgrade`, `SupportsTime`, `SupportsDeadlines`, `SupportsRestores`, `SupportsUrgency`,
@@ -56,7 +59,7 @@ class ChunkedApplication(Protocol):
     """An `Application` that produces and restores its snapshots in chunks.
 
     A state that is larger than memory also needs a `raft.wal.StreamingStorage`; otherwise the
-    chunks are joined in memory.
+    chunks are joined in memory. Given both kinds of snapshot method, the server uses these.
 
     If `snapshot_chunks` takes an immutable view of the state before it yields its first chunk, set
     `concurrent_snapshots = True` in the class that defines it. `shoal.drivers.RaftDriver` then runs
@@ -143,7 +146,8 @@ class SupportsDeadlines(Protocol):
         """Handle the timeouts that are due at `now`.
 
         Every server calls this at a log entry of its own, repeatedly until the deadline moves.
-        Commands may precede that entry.
+        The call is never early, but commands can run between the deadline and that entry. Calls are
+        at least 10 ms apart under one leader.
         """
 
 

@@ -128,6 +128,9 @@ class ReplicatedStateMachine(NoShallowCopy):
     snapshots are streamed from files (`Stored.streaming`), the driver must respond to each
     `SnapshotChunkRequested` by calling `snapshot_chunk_read`.
 
+    Requests fail at a witness, and at a server that knows of its removal. Of two conflicting
+    membership requests for one server, the earlier fails.
+
     Examples:
         >>> from random import Random
         >>> from raft import Persist
@@ -598,12 +601,13 @@ class ReplicatedStateMachine(NoShallowCopy):
 
         Any server accepts commands, unless `Settings.forwarding` is false. The server forwards the
         command to the leader and retries until `Settings.request_timeout` expires. The request
-        fails if this server is a witness, which is a voter without application state. Commands that
-        are pending at the same time may be executed in any order. Under overload, the request may
-        fail with `FailureCode.BUSY`, as may those of `query` and `execute`.
+        fails if this server's internal session expires. Commands that are pending at the same time
+        may be executed in any order. Under overload, the request may fail with `FailureCode.BUSY`,
+        as may those of `query` and `execute`.
 
         Args:
-            command: The argument of the application's `apply`.
+            command: The argument of the application's `apply`. Its size plus 44 bytes must not
+                exceed `Config.payload_size_max`.
             now: The current time.
             context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
 

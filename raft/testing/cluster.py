@@ -69,6 +69,13 @@ def _raft_of(machine: Any) -> Any:
 class Cluster(Network):
     """Simulated servers in virtual time. One seed determines the run.
 
+    Replicas must have equal results, digests and deadlines at each index. The digest is
+    `state_digest()`, or else `digest`. Without one, unequal snapshots give a warning.
+
+    With an `InlineStateMachine` or an application as `make`, query results must be equal too, and
+    commands run between the chunks of concurrent snapshots. Some scenarios then start at an earlier
+    supported version, or skip to a distant deadline.
+
     Attributes:
         config: The default settings of the servers.
         disks: Each server's disk, which survives crashes.
