@@ -247,7 +247,8 @@ class Groups(NoShallowCopy, Generic[M]):
 
         Call this method on one or more of `hosts`, with equal arguments. The other hosts create
         their replicas when they are contacted. The request completes once a quorum has stored the
-        group. Repeating the call is harmless, even after the group has moved to other hosts.
+        group. Repeating the call is harmless, even after the group has moved to other hosts. If all
+        of `hosts` make the call together, the group's name decides which of them leads.
 
         A higher generation replaces this host's earlier ones, and the source of the backup in
         `state`. Their replicas on `hosts` are suspended until the new group has restored `state`

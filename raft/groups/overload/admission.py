@@ -20,7 +20,8 @@ the host until its window has room. Beside each rule is a load that needs it: on
 5. Waiting. A request may wait for the request timeout, so that a burst completes (H3). Once one
    has timed out (O5), or callers have left (O4), the host refuses requests after a short wait.
    Only several callers at the front of their queues count (`wave_completes_although`), and only for
-   half a request timeout, because the callers that remain may be more patient (H14).
+   half a request timeout, because the callers that remain may be more patient (H14). Requests for a
+   group without a quorum do not count.
 6. Room. Beyond `pending_max`, groups with at most half as many requests as the busiest may add
    half of that limit (`hot_group_leaves_room`). A group without a leader gets only the first half.
 
