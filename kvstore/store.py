@@ -793,9 +793,10 @@ class Store(NoShallowCopy):
     def continuation(self, header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
         """Return an importer that applies an incremental snapshot to this store.
 
-        The snapshot contains the changes after the log index `since`. The import updates this store
-        in place, and the importer's `finish` returns this store. If a command is applied to this
-        store before `finish` is called, `finish` raises `ImportRefused`.
+        The snapshot contains the changes after the log index `since`, which must be this store's
+        `applied_index`. The importer's `finish` updates this store in place, and returns it. If a
+        command was applied to this store meanwhile, or the digest would differ, `finish` changes
+        nothing and raises `ImportRefused`.
 
         Raises:
             ImportRefused: `header` is not a valid snapshot header, `since` is None, or the snapshot

@@ -411,7 +411,10 @@ class Membership:
                 return
 
     def prune_snapshot(self, *, is_own_join: bool) -> None:
-        """After a state exchange, record the members that departed while this one was stopped."""
+        """After a state exchange, record the members that departed while this one was stopped.
+
+        Deviation: Serf's snapshot keeps listing them.
+        """
         core, table = self._core, self._table
         if not self._recovered or table.active_count <= 1:
             return

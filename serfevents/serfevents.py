@@ -687,6 +687,10 @@ class SerfEvents:
             broadcast: Whether the query is gossiped. If false, the query is sent directly to the
                 matching members, which do not forward it. In that case, `ValueError` is raised if
                 more than `config.direct_query_max` members match.
+
+        Raises:
+            PayloadTooLarge: The encoded query exceeds `config.query_size_limit`.
+            QueueFull: `config.open_queries_max` queries await responses, or too many are in flight.
         """
         self._require_running()
         check_text(name, "name")

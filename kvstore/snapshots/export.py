@@ -391,7 +391,10 @@ class View:
             yield self._change_rows(history.between(start, min(start + BATCH, self._end)), first)
 
     def _change_rows(self, changes: list[Change], first: int) -> list[Any]:
-        """Convert changes to rows of the "changes" section."""
+        """Convert changes to rows of the "changes" section.
+
+        `first` is the sequence number of the first change in the whole export, not in this batch.
+        """
         rows = []
         for revision, key, new, old, cause, link in changes:
             after = None if new is None else new[:DIRECTORY]

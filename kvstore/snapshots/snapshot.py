@@ -130,7 +130,8 @@ class SnapshotWriter:
     Args:
         view: The view to write. The writer closes the view, so each writer needs a new view.
         since: For an incremental snapshot, the last log index that the receiving store has applied;
-            only later changes are written. None requests a full snapshot.
+            only later changes are written, with all sessions, TTLs and tokens. None requests a full
+            snapshot.
         compress: Whether to compress the frames with zlib; see `FrameWriter`.
 
     Raises:

@@ -106,7 +106,10 @@ class Sessions:
             drop(self._bound, binding, session.id)
 
     def replace(self, sessions: Iterable[tuple[Session, int | None]]) -> None:
-        """Replace all sessions with the given (session, deadline or None) pairs."""
+        """Replace all sessions with the given (session, deadline or None) pairs.
+
+        The index of the keys that each session locks or owns is kept.
+        """
         self.table, self.deadlines, self._bound = Table(), Deadlines(), {}
         for session, deadline in sessions:
             self.add(session)

@@ -112,8 +112,8 @@ class WatchIndex(Generic[WatchT]):
     def find(self, key: str) -> Sequence[WatchT]:
         """Return all watches that select `key`, without duplicates.
 
-        Complexity: O(parent directories + the lengths of their partial prefixes), plus O(log
-        ranges) for each watched range that contains the key.
+        Complexity: O(parent directories + the number of distinct lengths of their partial
+        prefixes), plus O(log ranges) for each watched range that contains the key.
         """
         directory = directory_of(key, self._separator)
         found = list(self.more(directory, key))
@@ -141,7 +141,8 @@ class WatchIndex(Generic[WatchT]):
         The result is None if the directory is `LEVELS_MAX` levels deep. Such a directory has the
         same ID as its subdirectories, which may have different watches.
 
-        Complexity: O(lengths of the parent's partial prefixes), if the parent's result is cached.
+        Complexity: one lookup for each distinct length of the parent's partial prefixes, if the
+        parent's result is cached.
         """
         if number == NO_DIRECTORY:
             return self.remembered[0]

@@ -199,7 +199,7 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
-    """Check that `actor`, the identity that requests a watch, may watch the keys of `spec`."""
+    """Refuse a token's watch of hidden keys. The token's rules are not checked here."""
     if isinstance(actor, Unrestricted):
         return
     check_actor(actor)

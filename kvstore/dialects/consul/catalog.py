@@ -34,7 +34,10 @@ def checks_of(store: Store, node: str) -> dict[str, bool] | None:
 
 
 def check_session(store: Store, node: str, checks: Sequence[str]) -> None:
-    """Verify that a new session's node and checks are registered, and that no check is critical."""
+    """Verify that a new session's node and checks are registered, and that no check is critical.
+
+    A catalog without any node accepts every session.
+    """
     if not store.count(NODES):
         return
     known = checks_of(store, node)
