@@ -169,6 +169,8 @@ class Durability:
     def _take_back(self, index: int) -> None:
         """Lower the durable index to at most `index`, because the later entries were removed.
 
+        Writes that are in progress will not raise it above `index` either.
+
         Withheld acknowledgements stay queued, because they are still correct. They cover only
         entries that match the current leader's log, and a leader never replaces entries in its own
         log. Acknowledgements from earlier terms were already dropped.

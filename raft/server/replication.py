@@ -155,7 +155,10 @@ class Replication:
                     self.nudge(peer)
 
     def on_persisted(self) -> None:
-        """Try to advance the commit index after the leader has persisted more of its own log."""
+        """Try to advance the commit index after the leader has persisted more of its own log.
+
+        One of several voters is no quorum, so a follower must also have an uncommitted entry.
+        """
         commit, may_commit = self._core.commit, len(self._voters) == 1
         for peer in self.peers.values():
             if peer.match > commit:

@@ -25,7 +25,8 @@ _LEAD_MIN: Final = 0.02
 _PAUSE_MIN: Final = 0.25
 _PAUSE_MAX: Final = 30.0
 #: After a longer silence, no race begins. Quiet clients would each copy several commands in a row,
-#: and so double the load of a crowd. The session may also have expired.
+#: and so double the load of a crowd. The session may also have expired. A copy would then make
+#: the command indeterminate, and keep it from moving to a new session.
 _SILENCE_MAX: Final = 1.0
 
 
