@@ -94,7 +94,7 @@ else:  # pragma: no cover - delete this branch with Python 3.12
 
         No public function tells, but the private fields of these versions no longer change.
         """
-        if not _others(task):
+        if _others(task) <= _STALE.get(task, 0):
             return False
         if getattr(task, "_must_cancel", True) or is_unwinding(task):
             return True

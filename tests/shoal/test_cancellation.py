@@ -230,6 +230,29 @@ def test_a_stale_count_that_was_withdrawn_hides_no_later_cancellation():
     asyncio.run(main())
 
 
+def test_a_workers_stale_count_does_not_hide_the_loss_of_its_leader():
+    async def block(name, wait):
+        blocks[name] = Interruption(asyncio.current_task())
+        await handle_a_failed_group()
+        try:
+            await wait()
+        except asyncio.CancelledError as error:
+            if not blocks[name].end(error):
+                raise
+
+    async def main():
+        worker = asyncio.create_task(block("worker", cleaning_up))
+        leader = asyncio.create_task(block("leader", lambda: worker))
+        for name, delay in ("worker", 20), ("leader", 2):
+            await turns(delay)
+            blocks[name].request("lost")
+        await asyncio.wait([leader])
+        return leader.cancelled()
+
+    blocks = {}
+    assert not asyncio.run(main())
+
+
 def test_a_latch_interrupts_a_block_after_a_failed_group():
     async def main():
         latch = Latch()
