@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from math import inf
+from heapq import heappop, heappush
 from typing import TypeAlias
 
 from kvstore.change import NEW, REVISION, Change
@@ -18,8 +18,8 @@ Watcher: TypeAlias = WatchCursor | Wait
 class Group:
     """Several watchers of the same keys. To a caller of `notify`, it looks like a `Wait`.
 
-    The members get the first change of a dispatch at once, and so each later one that makes a
-    member ready. They thus become ready in the order of the changes. The rest comes from `flush`.
+    The members get the first change of a dispatch at once, and the others from `flush`. Each
+    becomes ready at the first change that it wants, and so in the order of the changes.
     """
 
     __slots__ = ("_changes", "_due", "_owner", "_sequences", "id", "members", "pending", "spec")
@@ -32,21 +32,26 @@ class Group:
         self.pending: list[Change] = []
         self._sequences: list[int] = []
         self._changes: list[Change] = []
-        # For each kind of change, the first revision that would make another member ready.
-        self._due: dict[str, float] = {}
+        # For each kind of change, a heap of the members that are not ready: the first revision that
+        # each wants, and its position in `members`.
+        self._due: dict[str, list[tuple[int, int, Watcher]]] = {}
 
     def notify(self, sequence: int, change: Change) -> bool:
         """Take a change. The result is False, because the group itself is never ready."""
-        owner = self._owner
-        kind = "delete" if change[NEW] is None else "put"
-        if self.id in owner.notified and change[REVISION] < self._due[kind]:
+        owner, ready = self._owner, self._owner.ready
+        if self.id in owner.notified:
             self._sequences.append(sequence)
             self._changes.append(change)
+            due, woken = self._due["delete" if change[NEW] is None else "put"], []
+            while due and due[0][0] <= change[REVISION]:
+                woken.append(heappop(due)[1:])
+            for _, watcher in sorted(woken):
+                if isinstance(watcher, Wait):
+                    watcher.notify(sequence, change)
+                ready[watcher.id] = None
             return False
-        self.flush()
-        owner.notified[self.id], ready = self, owner.ready
-        due = self._due = {"put": inf, "delete": inf}
-        for id_, watcher in self.members.items():
+        owner.notified[self.id], self._due = self, {"put": [], "delete": []}
+        for position, (id_, watcher) in enumerate(self.members.items()):
             if len(watcher.pending) < watcher.room:
                 watcher.pending.append(change)
                 ready[id_] = None
@@ -55,8 +60,8 @@ class Group:
             elif id_ not in ready:
                 spec = watcher.spec
                 first = watcher.index + 1 if isinstance(watcher, Wait) else spec.from_revision or 0
-                for kind in spec.kinds:
-                    due[kind] = min(due[kind], first)
+                for kind in set(spec.kinds):
+                    heappush(self._due[kind], (first, position, watcher))
         return False
 
     def flush(self) -> None:

@@ -159,6 +159,20 @@ def test_watchers_that_ignore_a_deletion_cost_no_step_for_each_key():
     assert cost(4, 40) - cost(2, 40) == cost(4, 10) - cost(2, 10)
 
 
+def test_watchers_of_different_future_revisions_cost_linear_time():
+    def cost(count):
+        rig = Rig()
+        for revision in range(1, count + 1):
+            rig.watch(key="a", from_revision=revision, may_lag=True)
+            rig.hub.wait(kv.Get("a"), revision - 1, 0.0)
+        puts = [kv.Put("a", force=True)] * count
+        lines = lines_of(lambda: (rig.do(*puts), rig.hub.ready()))
+        assert len(rig.hub.ready()) == 2 * count
+        return lines
+
+    assert cost(40) < 5 * cost(10)
+
+
 def test_watches_of_ranges_with_the_same_start_get_their_own_events():
     rig = Rig()
     ids = [rig.watch(start="a", end=end) for end in ("c", "b", None)]
