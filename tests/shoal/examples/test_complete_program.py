@@ -234,6 +234,28 @@ def test_the_systemd_unit_starts_the_program(tmp_path):
     assert int(unit["TimeoutStopSec"]) > 2 * int(grace)
 
 
+def test_the_work_continues_after_its_server_was_removed_for_a_while():
+    def lock(name, ttl):
+        attempts.append(name)
+        if len(attempts) == 2:
+            stopping.set()
+        raise shoal.NotRunning("this server was removed from the cluster")
+
+    exec(block(GUIDE, "asyncio.run(").partition("async def main")[0], guide := {})
+    attempts, stopping = [], asyncio.Event()
+    asyncio.run(guide["work"](SimpleNamespace(lock=lock), stopping))
+
+    assert attempts == ["report"] * 2
+
+
+def test_a_server_that_joins_cannot_restore(tmp_path):
+    with Service(tmp_path) as service:
+        service.start("a", "--join", "--restore", "backup")
+
+        assert service.processes["a"].wait(60) == 2
+        assert "--restore: not allowed with argument --join" in service.log("a")
+
+
 def test_a_payment_whose_result_is_lost_is_recorded_once():
     exec(block(GUIDE, "def pay"), guide := {"shoal": shoal, "logging": logging})
     results = []
