@@ -9,8 +9,8 @@ from tests.benchmarks.release.recovery import draw, judge, run
 KNOWN = {
     # Round trips that vary widely around `retry_timeout` look like losses, and cause retries. That
     # is a documented limit. These seeds pass with `jitter=0.1`.
-    91: ["healthy", "calls"],
-    203: ["healthy"],
+    91: ["calls"],
+    203: ["healthy", "calls"],
     # The model's batches do not merge again after a fault. These seeds pass with `--real`.
     98: ["speed"],
     176: ["speed"],
