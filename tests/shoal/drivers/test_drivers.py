@@ -242,7 +242,7 @@ def test_a_stopped_machine_accepts_no_streams(start: Start) -> None:
 def test_a_peer_that_does_not_read_is_not_read_either(start: Start) -> None:
     one = start()
     react(one, echo)
-    sent = 32 * MEGABYTE
+    sent = 64 * MEGABYTE  # The inbox of `threads_driver` alone can take 16 MiB before any echo.
     with socket.create_connection(one.address, TIMEOUT) as connection:
         writer = threading.Thread(target=connection.sendall, args=(bytes(sent),), daemon=True)
         writer.start()
