@@ -29,7 +29,7 @@ def test_the_chart_shows_the_rates_of_the_table():
 
 def test_the_readme_quotes_the_rates_of_the_service():
     section = page("concepts/performance.md").partition("## Raft")[2].partition("\n#")[0]
-    rows = re.findall(r"^(\| (?:1|512) \|(?:[^|]*\|){3})[^|\n]*\|", section, re.MULTILINE)
+    rows = re.findall(r"^(\| (?:1|512) \|(?:[^|\n]*\|){3})[^|\n]*\|", section, re.MULTILINE)
     measured = [re.sub(r" \(.*?\)", "", row) for row in rows]
 
     assert len(measured) == 2
