@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
-from contextlib import closing
+from contextlib import ExitStack, closing
 from contextvars import Context
+from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar, cast
@@ -354,7 +355,7 @@ class Host:
         if thread is None:
             work.close()
             refuse("a blocking call in an async function")
-        limited = work if until is None else _limited(work, until())
+        limited = work if until is None else _limited(work, until)
         with closing(work), closing(limited):  # a killed process starts neither
             return cast("_T", thread.wait(self.run(limited, current_call(work))))
 
@@ -390,9 +391,19 @@ async def _peek(question: Callable[..., _T], arguments: tuple[Any, ...]) -> _T:
     return question(*arguments)
 
 
-async def _limited(work: Coroutine[Any, Any, _T], until: float) -> _T:
-    async with timeouts.timeout_at(until):
-        return await work
+async def _limited(work: Coroutine[Any, Any, _T], until: Callable[[], float]) -> _T:
+    """Await `work` until the deadline `until()`, which may move later."""
+
+    def look(reached: float) -> None:
+        if (deadline := until()) <= reached:
+            limit.reschedule(deadline)
+        elif deadline < inf:
+            timers.callback(asyncio.get_running_loop().call_at(deadline, look, deadline).cancel)
+
+    async with timeouts.timeout_at(None) as limit:
+        with ExitStack() as timers:
+            look(-inf)
+            return await work
 
 
 def current() -> Host:

@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from contextvars import copy_context
 from functools import cached_property
 from pathlib import Path
@@ -453,6 +454,35 @@ def test_timeouts_are_virtual() -> None:
             print(round(time.monotonic() - began, 1))
 
     assert run(program).printed == ["3.0"]
+
+
+@pytest.mark.parametrize(
+    ("outer", "fails", "outcome"),
+    [(None, False, "k 9"), (6, False, "TimeoutError 6"), (None, True, "TimeoutError 3")],
+)
+def test_a_call_in_flight_keeps_only_the_deadlines_of_open_or_failed_blocks(outer, fails, outcome):
+    def watch(node, began):
+        try:
+            result = next(node.watch("k")).key
+        except TimeoutError:
+            result = "TimeoutError"
+        print(result, round(time.monotonic() - began))
+
+    def program(name):
+        with shoal.sync.Node(name, directory=name) as node:
+            node.put("other", b"")
+            with shoal.sync.timeout(outer):
+                with suppress(KeyError), shoal.sync.timeout(3):
+                    arguments = watch, node, time.monotonic()
+                    (thread := threading.Thread(target=copy_context().run, args=arguments)).start()
+                    time.sleep(1)
+                    if fails:
+                        raise KeyError
+                time.sleep(8)
+            node.put("k", b"")
+            thread.join()
+
+    assert run(program, 0.5).printed == [outcome]
 
 
 def test_time_passes_in_a_busy_wait() -> None:
