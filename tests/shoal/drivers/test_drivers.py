@@ -26,7 +26,7 @@ from memberlist import (
     SendStream,
 )
 from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
-from shoal.drivers.shared import bind, local_address
+from shoal.drivers.shared import CHUNK, bind, local_address
 from tests.support.hosts import HOSTS, TIMEOUT, Running, Told, Toy
 from tests.support.waiting import wait_until
 
@@ -239,10 +239,12 @@ def test_a_stopped_machine_accepts_no_streams(start: Start) -> None:
 
 
 @pytest.mark.slow
-def test_a_peer_that_does_not_read_is_not_read_either(start: Start) -> None:
+def test_a_peer_that_does_not_read_is_not_read_either(start: Start, request) -> None:
     one = start()
     react(one, echo)
-    sent = 64 * MEGABYTE  # The inbox of `threads_driver` alone can take 16 MiB before any echo.
+    # `threads_driver` can fill its inbox before the first echo.
+    inbox = threads_driver.INBOX * CHUNK * (request.node.callspec.params["start"] == "threads")
+    sent = 2 * (16 * MEGABYTE + inbox)
     with socket.create_connection(one.address, TIMEOUT) as connection:
         writer = threading.Thread(target=connection.sendall, args=(bytes(sent),), daemon=True)
         writer.start()
