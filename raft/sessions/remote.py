@@ -12,8 +12,9 @@ newer ones.
 
 1. Abandoning a call frees its connection, but costs a handshake. The client therefore keeps its
    calls while results arrive that suggest a busy host. A silent server's calls may then fill the
-   pool. For a while, after a result, a timeout thus also abandons those of the previous one, and a
-   slow result abandons the overtaken calls if they have all stayed silent.
+   pool, so two more rules apply for `request_timeout` after an overtaken call is abandoned. If a
+   result arrives between two timeouts, the second abandons the calls that were overdue at the
+   first. A slow result abandons the overtaken calls if they have all stayed silent.
 2. A driver that blocks in each call would wait for a silent rival. A race's copy therefore follows
    only if the driver has taken the original, and then calls `handle_timeout` before it reports any
    reply.
