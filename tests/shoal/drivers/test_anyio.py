@@ -44,21 +44,23 @@ async def cancelled(manager, body=None):
 
 
 @on_both_loops
-def test_a_shield_ends_after_its_time_or_with_its_block(run):
+@pytest.mark.parametrize(
+    ("seconds", "work", "expected"),
+    [(None, 0.01, ["finished"]), (600, 0.01, ["finished"]), (0.001, 30, [])],
+)
+def test_a_shield_ends_after_its_time_or_with_its_block(run, seconds, work, expected):
     async def main():
-        for seconds in None, 0.001:
-            with anyio.CancelScope() as scope:
-                scope.cancel()
-                with timeouts.shield_from_anyio(seconds):
-                    await asyncio.sleep(0)
-                    steps.append("shielded")
-                    await (asyncio.sleep(0) if seconds is None else idle())
-                steps.append("left")
-                await idle()
+        with anyio.CancelScope() as scope:
+            scope.cancel()
+            with timeouts.shield_from_anyio(seconds):
+                await asyncio.sleep(work)
+            steps.append("finished")
+            await asyncio.sleep(30)
+            steps.append("still shielded")
 
     steps = []
     run(main())
-    assert steps == ["shielded", "left", "shielded"]
+    assert steps == expected
 
 
 def test_a_task_outside_all_scopes_needs_no_shield(monkeypatch):
