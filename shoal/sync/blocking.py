@@ -49,7 +49,8 @@ def timeout(seconds: float | None) -> Iterator[None]:
 
     A call in flight is then cancelled, so a write may or may not have been applied. The timeout
     does not apply to releasing a lock, stopping a member, or reading local state such as `members`.
-    `seconds=None` sets no limit.
+    `seconds=None` sets no limit. If the process or Shoal's event loop is paused during a call, that
+    call gets the lost time back.
 
     The deadline is a context variable. It reaches the tasks and threads that inherit the block's
     context, such as that of `asyncio.to_thread`, and ends there when the block ends. If the block
