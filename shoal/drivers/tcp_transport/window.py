@@ -6,8 +6,8 @@ counts the data as in flight until the pong arrives.
 
 The window is `_SIZE_MIN` plus the bytes that the peer has acknowledged within the *horizon*: a
 round trip and `_DELAY`. On a link with spare capacity, it doubles with each round trip. On a full
-link, a byte waits for about `_DELAY`. The constant term makes connections that share a link
-converge to equal shares.
+link, a byte waits for about `_DELAY`. The constant term keeps each connection on a shared link
+moving, but their shares can be uneven.
 """
 
 from __future__ import annotations
