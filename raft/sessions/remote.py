@@ -181,7 +181,7 @@ class RemoteClient(NoShallowCopy):
         servers: All servers' IDs or, with `raft.discovery`, their names. If the servers forward
             requests to the leader, one name of your choice is enough. The collection is read for
             each attempt, so it may be a `dict` of addresses that you keep up to date.
-        rng: Chooses the first server, and the jitter of retries.
+        rng: Chooses the order of the servers, and the jitter of retries.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server. The
             client waits longer while results prove to take longer.
@@ -229,7 +229,7 @@ class RemoteClient(NoShallowCopy):
         self._in_flight: OrderedDict[int, _Command | None] = OrderedDict()
         self._registration = 0
         self._server: str | None = None
-        self._turn = rng.getrandbits(16)
+        self._turn = self._shuffle_seed = rng.getrandbits(16)
         self._is_confirmed = False
         self._failures = 0
         self._last_failure = ""
@@ -563,6 +563,8 @@ class RemoteClient(NoShallowCopy):
         servers = sorted(self._servers)
         if not servers:
             return None
+        # With a common order, all clients of a failed server would move to the same one.
+        Random(self._shuffle_seed).shuffle(servers)
         self._turn += 2 if servers[(self._turn + 1) % len(servers)] == self._server else 1
         return servers[self._turn % len(servers)]
 

@@ -83,6 +83,20 @@ def test_a_stale_hint_does_not_hide_the_other_servers():
     assert len(seen) == 5
 
 
+def test_the_clients_of_a_failed_server_spread_over_the_others():
+    moves = Counter()
+    for seed in range(300):
+        client = RemoteClient(SERVERS, rng=Random(seed))
+        client.submit(b"x", 0.0)
+        (first,) = drain(client)
+        client.receive(first, ConnectionRefusedError(), 0.0)
+        (second,) = drain(client) or wait(client)[1]
+        moves[first.server, second.server] += 1
+
+    assert moves.keys() == {(old, new) for old in SERVERS for new in SERVERS if old != new}
+    assert min(moves.values()) > 25
+
+
 def test_after_a_timeout_one_attempt_probes_another_server():
     client, attempts = started(b"x", b"y", b"z")
 
