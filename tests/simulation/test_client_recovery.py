@@ -10,10 +10,9 @@ KNOWN = {
     # Round trips that vary widely around `retry_timeout` look like losses, and cause retries. That
     # is a documented limit. These seeds pass with `jitter=0.1`.
     91: ["calls"],
-    203: ["healthy", "calls"],
+    203: ["healthy"],
     # The model's batches do not merge again after a fault. These seeds pass with `--real`.
     98: ["speed"],
-    176: ["speed"],
     216: ["speed"],
 }
 
