@@ -82,6 +82,8 @@ class Disk(MemoryStorage):
 class Servers(AsyncExitStack):
     """Drivers that each run in a task, as in a process of their own."""
 
+    latency = 0.001
+
     def __init__(self, make=Total, *, discovered=False, **options):
         super().__init__()
         self.make, self.discovered, self.options = make, discovered, options
@@ -94,7 +96,7 @@ class Servers(AsyncExitStack):
     async def start(self, name, **options):
         def send(to, data):
             if to in self.drivers and not self.cut & {name, to}:
-                asyncio.get_running_loop().call_later(0.001, self.drivers[to].receive, data)
+                asyncio.get_running_loop().call_later(self.latency, self.drivers[to].receive, data)
 
         def announce(text):
             self.alive[name] = text

@@ -378,7 +378,66 @@ async def test_a_backup_that_is_not_restored_is_reported(cluster, caplog):
         await servers.stop("a")
         await servers.start("a")
 
-    assert "a: `backup` is not restored, because the storage has a log" in caplog.messages
+    assert ignored_backups(caplog) == ["a: `backup` is not restored, because the storage has a log"]
+
+
+def ignored_backups(caplog):
+    return [message for message in caplog.messages if "is not restored" in message]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("expect", [0, 3])
+@pytest.mark.parametrize("was_restored", [False, True])
+@virtual
+async def test_a_server_that_joins_instead_of_restoring_warns(
+    cluster, caplog, expect, was_restored
+):
+    async with alone() as server:
+        await server.submit(b"7")
+        backup = await server.backup()
+
+    first = (lambda: backup) if was_restored else None
+    async with Servers(discovered=True, backup=first) as servers:
+        await servers.form()
+        await servers.stop("a")
+        del servers.disks["a"]
+        await (await servers.start("a", expect=expect, backup=lambda: backup)).ready()
+        warnings = ignored_backups(caplog)
+        await asyncio.sleep(5)
+        assert warnings == ignored_backups(caplog)
+        await servers.stop("a")
+        await (await servers.start("a", expect=expect, backup=lambda: backup)).ready()
+
+    assert ignored_backups(caplog) == [
+        "a: `backup` is not restored, because this server has joined an existing cluster",
+        "a: `backup` is not restored, because the storage has a log",
+    ]
+    assert len(warnings) == 1
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_founder_that_restarts_during_a_restore_does_not_warn(cluster, caplog):
+    async with alone() as server:
+        await server.submit(b"7")
+        backup = await server.backup()
+
+    async with Servers(discovered=True, backup=lambda: backup) as servers:
+        servers.publish = lambda: None
+        for name in NAMES:
+            await servers.start(name)
+        await asyncio.sleep(1)
+        servers["c"].discover(servers.alive.values())  # It promises, and sees no other promise.
+        await asyncio.sleep(1)
+        await servers.stop("c")
+        del servers.publish
+        servers.publish()
+        await servers["a"].ready()
+        await (await servers.start("c")).ready()
+        await asyncio.sleep(5)
+
+        assert await servers["c"].read(value) == 7
+    assert ignored_backups(caplog) == []
 
 
 @pytest.mark.slow
@@ -419,6 +478,27 @@ async def test_servers_are_added_and_removed_by_name(cluster):
 
         assert set(joiner.status().voters) == {leader, follower, "d"}
         assert await joiner.read(value) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_same_name", [True, False])
+@virtual
+async def test_a_ready_replacement_survives_the_loss_of_the_leader(cluster, has_same_name):
+    async with Servers(discovered=True) as servers:
+        leader, lost, third = await servers.form()
+        await servers.stop(lost)
+        del servers.disks[lost], servers.alive[lost]
+        servers.publish()
+        await asyncio.sleep(0 if has_same_name else 60)
+        servers.latency = 0.04
+        server, reasons = await servers.start(lost if has_same_name else "d", expect=0), []
+        while reason := server.why_not_ready():
+            reasons.append(reason)
+            await asyncio.sleep(0.001)
+        servers.cut = {leader}
+
+        assert await servers[third].submit(b"1") == b"1"
+        assert reasons[-1] == "the voter that this server replaces is not yet removed"
 
 
 @pytest.mark.slow
