@@ -1,4 +1,4 @@
-"""TLS for the client ports of the etcd and ZooKeeper servers: cipher suites and file reloading."""
+"""TLS for the compatible servers: cipher suites, certificate checks and file reloading."""
 
 from __future__ import annotations
 
@@ -17,6 +17,10 @@ LOGGER = logging.getLogger("shoal.frontend")
 TLS13_SUITES: Final = frozenset(
     {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
 )
+
+#: The `verify_flags` that accept what Go accepts: an intermediate CA without its root, and a CA
+#: without `keyUsage`. From Python 3.13, `ssl.create_default_context` refuses the latter.
+GO_VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
 
 _SUITE: Final = re.compile(r"(?:TLS|SSL)_([A-Za-z0-9_]+)_WITH_([A-Z0-9_]+)")
 

@@ -16,7 +16,7 @@ from tests.support.certificates import Authority
 def etcd(ca, certificate, key):
     files = {"cert_file": certificate, "key_file": key, "trusted_ca_file": ca}
     limits = {"cipher_suites": (), "tls_min_version": "TLS1.2", "tls_max_version": ""}
-    return tls._build(SimpleNamespace(**files, **limits, client_crl_file=""))
+    return tls.tls_context(SimpleNamespace(**files, **limits, client_crl_file=""))
 
 
 def consul(ca, certificate, key):

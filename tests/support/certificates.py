@@ -1,8 +1,10 @@
-"""A certificate authority."""
+"""A certificate authority, and a TLS handshake in memory."""
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -70,3 +72,20 @@ class Authority:
             "cert_file": self.write(f"{common_name}.crt", signed),
             "key_file": self.write(f"{common_name}.key", secret),
         }
+
+
+def handshake(listener: ssl.SSLContext, files: Mapping[str, str]) -> str:
+    """Return why `listener` refuses the client certificate in `files`, or "" if it does not."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(files["cert_file"], files["key_file"])
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client, server = context.wrap_bio(down, up), listener.wrap_bio(up, down, server_side=True)
+    try:
+        for side in (client, server) * 3:
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        return error.verify_message
+    assert server.getpeercert()
+    return ""

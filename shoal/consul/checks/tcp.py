@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from shoal import timeouts
 from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
+from shoal.frontend.tls import GO_VERIFY_FLAGS
 
 TIMEOUT: Final = 10.0
 
@@ -29,6 +30,7 @@ async def run(definition: dict[str, Any]) -> Result:
 def tls(definition: dict[str, Any], host: str, protocols: Sequence[str] = ()) -> dict[str, Any]:
     """Return the TLS keyword arguments of `asyncio.open_connection` for a health check."""
     context = ssl.create_default_context()
+    context.verify_flags = GO_VERIFY_FLAGS
     if definition.get("TLSSkipVerify"):
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

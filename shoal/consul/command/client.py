@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote, urlencode
 
+from shoal.frontend.tls import GO_VERIFY_FLAGS
 from shoal.platforms import unix_socket
 
 
@@ -211,7 +212,7 @@ class Client:
         if target.ca_path:
             files += sorted(str(file) for file in Path(target.ca_path).iterdir() if file.is_file())
         context = ssl.create_default_context(cafile=files[0] if files else None)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
+        context.verify_flags = GO_VERIFY_FLAGS
         for file in files[1:]:
             context.load_verify_locations(file)
         if not target.verifies:

@@ -16,6 +16,7 @@ import jwt
 
 from shoal.consul.errors import ConsulError
 from shoal.consul.logins.jwt import Settings
+from shoal.frontend.tls import GO_VERIFY_FLAGS
 
 #: The timeout of a request in seconds, and the maximum size of its response in bytes.
 _TIMEOUT: Final = 10.0
@@ -52,7 +53,7 @@ async def fetch(
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
         context = ssl.create_default_context(cadata=authority or None)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
+        context.verify_flags = GO_VERIFY_FLAGS
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_TIMEOUT)) as session,
             session.request(

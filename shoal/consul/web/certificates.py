@@ -10,6 +10,7 @@ from attrs import evolve
 
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
+from shoal.frontend.tls import GO_VERIFY_FLAGS
 
 #: Maps the values of `tls_min_version` to TLS versions. Versions before 1.2 are treated as 1.2,
 #: because current TLS libraries only partly support the older versions.
@@ -55,7 +56,7 @@ def https_context(settings: Settings) -> ssl.SSLContext:
             f"tls_min_version: {settings.tls_min_version!r} is not one of {known}"
         )
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
+    context.verify_flags = GO_VERIFY_FLAGS
     context.minimum_version = _VERSIONS[settings.tls_min_version]
     if settings.tls_cipher_suites:
         context.set_ciphers(":".join(map(_openssl_name, settings.tls_cipher_suites)))

@@ -80,7 +80,10 @@ _WORKS: Final = {
         "the server rejects an HTTP request from an unlisted origin with status 403, whereas etcd "
         "only omits the CORS headers"
     ): "cors=*",
-    "the certificate revocation list must be in PEM format": "client-crl-file",
+    (
+        "the file must be in PEM format, with a current list from each CA that issues client "
+        "certificates; the revocation of an intermediate CA has no effect"
+    ): "client-crl-file",
     "a value above 60 MiB is reduced to 60 MiB": "max-request-bytes=1572864",
     "the default is 10,000 streams per connection": "max-concurrent-streams=10000",
     (

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import ssl
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from shoal.errors import CannotStart
 from shoal.etcd.settings import Settings
-from shoal.frontend.tls import ReloadingContext, restrict_ciphers
+from shoal.etcd.web.revocation import RevocationFile
+from shoal.frontend.tls import GO_VERIFY_FLAGS, ReloadingContext, restrict_ciphers
 
 _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
@@ -22,7 +23,22 @@ def tls_context(settings: Settings) -> ssl.SSLContext:
         CannotStart: A TLS file or setting is invalid. The error message names the flag.
     """
     files = settings.cert_file, settings.key_file, settings.trusted_ca_file
-    return ReloadingContext(partial(_build, settings), (*files, settings.client_crl_file))
+    revocations = RevocationFile(settings.client_crl_file)
+    context = _Context(partial(_build, settings, revocations), (*files, settings.client_crl_file))
+    context.revocations = revocations
+    revocations.check_dates()
+    return context
+
+
+class _Context(ReloadingContext):
+    """Checks the dates of the revocation lists at each connection, after any reload."""
+
+    revocations: RevocationFile
+
+    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        connection = super().wrap_bio(*args, **options)
+        self.revocations.check_dates()
+        return connection
 
 
 def _restrict(context: ssl.SSLContext, settings: Settings) -> None:
@@ -50,9 +66,9 @@ def _version(flag: str, name: str) -> ssl.TLSVersion:
     return _VERSIONS[name]
 
 
-def _build(settings: Settings) -> ssl.SSLContext:
+def _build(settings: Settings, revocations: RevocationFile) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the default from Python 3.13
+    context.verify_flags = GO_VERIFY_FLAGS
     _restrict(context, settings)
     # gRPC clients offer only "h2". A client that offers both, like `curl`, wants JSON or a
     # page.
@@ -64,15 +80,13 @@ def _build(settings: Settings) -> ssl.SSLContext:
             flag, file = "trusted-ca-file", settings.trusted_ca_file
             context.load_verify_locations(file)
             context.verify_mode = ssl.CERT_REQUIRED
-        if settings.client_crl_file:
-            flag, file = "client-crl-file", settings.client_crl_file
-            context.load_verify_locations(file)
-            context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
     except OSError as error:  # includes `SSLError`
         setting = f"--{flag} {file}"
         if flag == "cert-file" and _has_certificate(file):  # OpenSSL does not name the invalid file
             setting = f"--key-file {settings.key_file} with {setting}"
         raise CannotStart(f"can't use {setting}: {error.strerror or error}") from error
+    if settings.client_crl_file:
+        revocations.load(context)
     return context
 
 
