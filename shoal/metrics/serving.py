@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -16,6 +18,11 @@ from shoal.metrics.families import CONTENT_TYPE
 #: The request timeout in seconds, and the maximum request size in bytes.
 _TIMEOUT: Final = 10.0
 _REQUEST_MAX: Final = 16_384
+#: The connections that may wait in the kernel.
+_BACKLOG: Final = 100
+#: asyncio's `backlog`. While no file descriptor is free, asyncio logs a traceback and schedules a
+#: retry this often in each turn of the loop. Windows cannot enlarge a listener's backlog later.
+_ACCEPT_BATCH: Final = _BACKLOG if sys.platform == "win32" else 1
 
 OK: Final = "200 OK"
 
@@ -84,7 +91,14 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
                 await writer.drain()
         writer.close()
 
-    return await asyncio.start_server(answer, host, port, limit=_REQUEST_MAX)
+    server = await asyncio.start_server(
+        answer, host, port, limit=_REQUEST_MAX, backlog=_ACCEPT_BATCH
+    )
+    for listener in server.sockets:
+        borrowed = socket.socket(fileno=listener.fileno())
+        borrowed.listen(_BACKLOG)
+        borrowed.detach()
+    return server
 
 
 def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:

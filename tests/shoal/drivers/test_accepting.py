@@ -1,4 +1,4 @@
-"""How `TcpTransport` and the asyncio gossip driver accept connections."""
+"""How `TcpTransport`, the asyncio gossip driver and the metrics port accept connections."""
 
 import asyncio
 import errno
@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from shoal.drivers.asyncio_driver import Driver
+from shoal.metrics import serve
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 from tests.support.ports import free_address
@@ -86,6 +87,42 @@ def test_a_connection_waits_for_a_free_descriptor_with_one_warning(
     (record,) = caplog.records
     assert f": cannot accept a connection: [Errno {errno.EMFILE}]" in record.message
     assert (record.levelname, record.exc_info) == ("WARNING", None)
+
+
+async def scrape(peer):
+    loop = asyncio.get_running_loop()
+    peer.setblocking(False)
+    await loop.sock_sendall(peer, b"GET /metrics HTTP/1.1\r\n\r\n")
+    return await asyncio.wait_for(loop.sock_recv(peer, 12), 30)
+
+
+def test_the_metrics_port_logs_little_while_no_descriptor_is_free():
+    async def main():
+        errors = asyncio.Queue()
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.put_nowait(error))
+        async with await serve(str, "127.0.0.1", 0) as server:
+            with socket.socket() as peer:
+                with no_descriptors():
+                    peer.connect(server.sockets[0].getsockname())
+                    await errors.get()
+                    assert errors.qsize() < 5
+                assert await scrape(peer) == b"HTTP/1.1 200"
+
+    asyncio.run(main())
+
+
+@on_both_loops
+def test_a_burst_of_scrapes_waits_in_the_kernel(run):
+    async def main():
+        async with await serve(str, "127.0.0.1", 0) as server:
+            address = server.sockets[0].getsockname()
+            with ExitStack() as stack:
+                peers = [
+                    stack.enter_context(socket.create_connection(address, 10)) for _ in range(50)
+                ]
+                return [await scrape(peer) for peer in peers]
+
+    assert run(main()) == [b"HTTP/1.1 200"] * 50
 
 
 @on_both_loops
