@@ -20,6 +20,7 @@ from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
 from shoal import platforms, timeouts
+from shoal.drivers.tcp_transport import listener
 from shoal.testing.errors import refuse
 from shoal.testing.patches.state import Running, replacing
 from shoal.testing.sim.calls import source_line
@@ -583,5 +584,6 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
 CHANGES: Final = (
     (socket.socket, "__new__", staticmethod(_new)),
     (socket.socket, "__init__", _subclass_init),
+    (listener, "_OWN_NAME", ""),  # The first simulated host is 127.0.1.1, and others reach it.
     *(replacing(*each, when=_is_simulated) for each in _FUNCTIONS if hasattr(*each[:2])),
 )

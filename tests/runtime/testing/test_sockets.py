@@ -15,7 +15,10 @@ from contextlib import closing, suppress
 
 import pytest
 
+import kvstore
+from raft.statemachine import MemoryStorage
 from shoal import Member
+from shoal.drivers import RaftDriver, TcpTransport
 from shoal.testing import CannotSimulate
 from shoal.testing.runner.decorator import play
 from shoal.testing.sim.fault_plan import Fault
@@ -424,3 +427,20 @@ async def publish(name, address, others):
 
 def test_a_throttled_host_limits_its_gossip():
     assert min(map(int, throttled(publish, 40_000))) >= 5
+
+
+def test_the_first_hosts_address_causes_no_warning_about_debians_hosts_file(caplog):
+    async def program():
+        transport = TcpTransport({"n1": ("n1", 7000)}, plaintext=True)
+        options = {"send": transport.send, "initial": ["n1"]}
+        server = RaftDriver(kvstore.Replica(), "n1", MemoryStorage(), **options)
+        async with transport.run(server), server:
+            await server.ready()
+            addresses.append(socket.gethostbyname("n1"))
+            await forever()
+
+    addresses = []
+    simulate(program, seconds=5)
+
+    assert addresses == ["127.0.1.1"]
+    assert "no other host" not in caplog.text
