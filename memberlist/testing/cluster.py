@@ -208,6 +208,7 @@ class Cluster(Hosts):
         self._crc = 0
         self.connections = Connections(self, chunk=chunk)
         self._births: dict[str, Birth] = {}
+        self._restarted: set[str] = set()  # since the last `end_faults`
         self._names: dict[Address, str] = {}
         self._addresses: dict[str, Address] = {}
         self._labels: dict[str, str] = {}  # Protocol name -> simulation name.
@@ -550,6 +551,7 @@ class Cluster(Hosts):
         if lose_disk:
             self.disks.pop(name, None)
         birth = self._births[name]
+        self._restarted.add(name)
         self.add(
             name,
             called=birth.name,
@@ -575,8 +577,12 @@ class Cluster(Hosts):
             self.resume(name)
         self._end_delays()
         here = [name for name in self.names if not self.has_left(name)]
-        for name in here[1:]:
-            self.join(name, here[0])
+        restarted, self._restarted = self._restarted, set()
+        for name in here:
+            # A seed that has restarted knows nothing, so the restarted members then ask everyone.
+            seeds = here if {name, here[0]} <= restarted else here[:1]
+            if others := [seed for seed in seeds if seed != name]:
+                self.join(name, *others)
 
     def move(self, name: str, address: Address) -> None:
         """Change the address of a running member's host, without notifying the member."""

@@ -93,6 +93,27 @@ def test_responses_are_matched_to_calls_except_across_a_restart() -> None:
     assert tuple(second) == ("n1", second.call, second.called)
 
 
+@pytest.mark.parametrize(
+    ("scenario", "expected"),
+    [
+        ([], {"n2": ["n1"], "n3": ["n1"]}),
+        ([Crash("n3")], {"n2": ["n1"], "n3": ["n1"]}),
+        ([Crash("n1")], {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}),
+        ([Restart("n1"), Crash("n2")], {"n1": ["n2", "n3"], "n2": ["n1", "n3"], "n3": ["n1"]}),
+        ([Call("n1", "leave"), Crash("n2")], {"n2": ["n3"], "n3": ["n2"]}),
+        ([Crash("n1"), Recover(5.0)], {"n2": ["n1"], "n3": ["n1"]}),
+    ],
+)
+def test_each_restarted_member_joins_when_the_faults_end(scenario, expected, monkeypatch):
+    cluster, joins = Cluster(seed=1, config=LOCAL), {}
+    play(scenario, cluster, members=3, heals=False)
+    monkeypatch.setattr(cluster, "join", lambda name, *seeds: joins.update({name: list(seeds)}))
+
+    cluster.end_faults()
+
+    assert joins == expected
+
+
 def test_convergence_skips_left_members_and_faults_may_remain() -> None:
     cluster = Cluster(seed=1, config=LOCAL)
 
