@@ -26,8 +26,8 @@ class BirthStorage:
 
     def write(self, _: Iterable[Persist], /) -> NoReturn:
         raise TypeError(
-            "the simulator writes each `Persist` that `poll` returns: do not call `pump`, or test"
-            " a class that calls it with `memberlist.testing.Cluster(disk=SimulatedDisk)`"
+            "the simulator writes each `Persist` that `poll` returns: do not call `pump`, and"
+            " test a driver that writes its own log with `shoal.testing`"
         )
 
     def load_discovery(self) -> bytes | None:

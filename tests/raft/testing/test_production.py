@@ -94,7 +94,7 @@ def test_another_storage_is_refused_with_the_remedy():
 def test_pump_is_refused_with_the_remedy():
     cluster = Cluster(lambda birth: server(birth, initial=NAMES).pump(0.0, print), seed=1)
 
-    with pytest.raises(TypeError, match="do not call `pump`"):
+    with pytest.raises(TypeError, match=r"do not call `pump`.* with `shoal\.testing`"):
         cluster.start(3)
 
 
