@@ -11,13 +11,14 @@ import sys
 import threading
 from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import copy_context
 
 import anyio.to_thread
 import pytest
 from sortedcontainers import SortedList
 
 from kvstore.state.tree import Records
-from shoal import timeouts
+from shoal import platforms, timeouts
 from shoal.cancellation import handled_exceptions
 from shoal.compat import long_holds
 from shoal.coordination import signals
@@ -94,6 +95,20 @@ def test_three_private_fields_show_a_cancellation_that_has_not_arrived(run):
         await asyncio.wait([new, waiting])
 
     run(main())
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="earlier threads inherit no context")
+def test_a_private_field_of_a_thread_is_the_context_in_which_it_runs(monkeypatch):
+    def look():
+        seen.append(platforms.is_context_inherited())
+        seen.append(copy_context().run(platforms.is_context_inherited))
+
+    monkeypatch.setattr(platforms, "_THREADS_INHERIT", True)
+    seen = []
+    (thread := threading.Thread(target=look)).start()
+    thread.join()
+
+    assert seen == [True, False]
 
 
 def test_the_collector_lists_a_future_by_its_class_unless_it_is_frozen():
