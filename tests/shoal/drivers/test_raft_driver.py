@@ -416,8 +416,9 @@ async def test_a_server_that_joins_instead_of_restoring_warns(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("informed", ["abc", "ab"], ids=["announcements first", "leader first"])
 @virtual
-async def test_a_founder_that_restarts_during_a_restore_does_not_warn(cluster, caplog):
+async def test_a_founder_that_restarts_during_a_restore_does_not_warn(cluster, caplog, informed):
     async with alone() as server:
         await server.submit(b"7")
         backup = await server.backup()
@@ -430,7 +431,7 @@ async def test_a_founder_that_restarts_during_a_restore_does_not_warn(cluster, c
         servers["c"].discover(servers.alive.values())  # It promises, and sees no other promise.
         await asyncio.sleep(1)
         await servers.stop("c")
-        del servers.publish
+        servers.publish = lambda: [servers[it].discover(servers.alive.values()) for it in informed]
         servers.publish()
         await servers["a"].ready()
         await (await servers.start("c")).ready()
