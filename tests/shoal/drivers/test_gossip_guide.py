@@ -12,8 +12,9 @@ import pytest
 from aiohttp import web
 
 import kvstore as kv
+from memberlist.testing.strategies import Call, Recover, Restart, play
 from raft.statemachine import MemoryStorage
-from serfevents import MembersChanged, UserEventReceived
+from serfevents import Left, MembersChanged, UserEventReceived
 from shoal.drivers import CallTransport, RaftDriver
 from tests.manual import blocks
 from tests.support.ports import free_port
@@ -22,7 +23,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/gossip.md"
-SOCKETS, ROUTE, DRIVER, HTTP, PROPERTY, DISCOVER = blocks(GUIDE, "python")
+SOCKETS, ROUTE, DRIVER, HTTP, OWNERS, EVENTS, DISCOVER = blocks(GUIDE, "python")
 PORTS = {"a": 8001, "b": 8002, "c": 8003}
 URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
 
@@ -163,6 +164,19 @@ async def test_a_member_on_http_has_joined_only_once_another_member_answers(clus
 
 
 @virtual
+async def test_a_member_on_http_can_leave_before_it_has_joined(cluster):
+    async with aiohttp.ClientSession() as session:
+        program = load(DRIVER + HTTP, name="a", session=session, urls=URLS, secret=SECRET)
+        async with serving("a", gossiping(program)):
+            gossip = program["gossip"]
+            await asyncio.sleep(5)
+            gossip.call(gossip.agent.leave)
+            await asyncio.sleep(60)
+            assert drain(gossip.events, Left)
+            assert not gossip.has_joined.is_set()
+
+
+@virtual
 async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
     async def handle(name, request):
         await asyncio.sleep(6 if name in hanging else 0)
@@ -193,18 +207,63 @@ async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
         await until(lambda: b.agent.is_over and len(a.agent.members) == 1, timeout=20)
 
 
+ON_CHANGE = "    def on_change(self, change, member):\n"
+
+
+def planted(old, new):
+    assert (OWNERS + EVENTS).count(old) == 1
+    return (OWNERS + EVENTS).replace(old, new)
+
+
+def run_pytest(source, folder, *options):
+    (folder / "test_gossip.py").write_text(source)
+    command = [sys.executable, "-m", "pytest", "--hypothesis-seed=1", *options]
+    print(*command)
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False).stdout
+
+
+@pytest.mark.real_time
+def test_the_property_tests_pass(tmp_path):
+    assert "2 passed" in run_pytest(OWNERS + EVENTS, tmp_path)
+
+
 @pytest.mark.real_time
 @pytest.mark.parametrize(
-    ("prefix", "verdict"), [("self.rng.randbytes(16)", "1 passed"), ("bytes(16)", "assert 1 == 2")]
+    ("old", "new"),
+    [
+        (ON_CHANGE, f"{ON_CHANGE}        if change is Change.FAILED: return\n"),
+        (ON_CHANGE, f"{ON_CHANGE}        if change is Change.LEAVE: return\n"),
+        (ON_CHANGE, f"{ON_CHANGE}        if change is Change.UPDATE: return\n"),
+        ('f"{name} {shard}"', 'f"{name} {shard} {self.name}"'),
+    ],
+    ids=["keeps a failed member", "keeps one that has left", "ignores tags", "disagrees"],
 )
-def test_the_property_test_needs_unique_payloads(prefix, verdict, tmp_path):
-    source = PROPERTY.replace("self.rng.randbytes(16)", prefix)
-    (tmp_path / "test_invalidator.py").write_text(source)
-    command = [sys.executable, "-m", "pytest", "--hypothesis-seed=1"]
+def test_the_test_of_owners_finds_a_planted_bug(old, new, tmp_path):
+    report = run_pytest(planted(old, new), tmp_path, "-k", "shards", "--tb=short")
 
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "1 failed" in report
+    assert re.search(r"in check_owners\n +assert .*owners", report)
 
-    assert verdict in done.stdout
+
+def test_a_program_that_reads_the_list_at_each_event_misses_a_member_that_returns():
+    rebuild = "        self.workers = {each.name for each in self.members}; return\n"
+    scenario = [Call("n2", "leave"), Recover(), Restart("n4"), Restart("n2")]
+
+    def check(source):
+        program = load(source)
+        play(scenario, cluster := program["new_cluster"](program["Sharder"]))
+        program["check_owners"](cluster)
+
+    check(OWNERS)
+    with pytest.raises(AssertionError):
+        check(planted(ON_CHANGE, ON_CHANGE + rebuild))
+
+
+@pytest.mark.real_time
+def test_the_test_of_events_needs_unique_payloads(tmp_path):
+    source = planted("self.rng.randbytes(16)", "bytes(16)")
+
+    assert "assert 1 == 2" in run_pytest(source, tmp_path, "-k", "invalidations")
 
 
 @asynccontextmanager
