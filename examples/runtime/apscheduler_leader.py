@@ -8,14 +8,16 @@ Runs that are due while there is no leader are skipped.
 """
 
 import asyncio
+import logging
 import signal
-import sys
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 
 import shoal
+
+LOGGER = logging.getLogger(__name__)
 
 
 async def report(name: str, token: int) -> None:
@@ -48,7 +50,7 @@ async def lead(node: shoal.Node, stopping: asyncio.Event) -> None:
 
 
 async def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers; the server campaigns again after a lost leadership or an outage."""
+    """Run one of three servers; it campaigns again after a lost leadership or any error."""
     stopping, loop = asyncio.Event(), asyncio.get_running_loop()
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopping.set))
@@ -58,8 +60,10 @@ async def main(name: str, address: str, *others: str) -> None:
                 await lead(node, stopping)
             except shoal.LockTimeout:
                 pass
-            except (shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown) as error:
-                print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
+            except Exception as error:
+                is_bug = not isinstance(error, shoal.ShoalError)
+                LOGGER.warning("%s is not the leader: %s", name, error, exc_info=is_bug)
+                await asyncio.sleep(1)
 
 
 if __name__ == "__main__":

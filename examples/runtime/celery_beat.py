@@ -11,7 +11,6 @@ Tasks that are due while there is no leader are skipped.
 
 import logging
 import signal
-import sys
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import closing
@@ -22,6 +21,7 @@ from celery.beat import Scheduler
 
 import shoal.sync
 
+LOGGER = logging.getLogger(__name__)
 app = Celery("celery_beat")
 app.conf.beat_schedule = {"every-second": {"task": "report", "schedule": 1.0}}
 
@@ -46,7 +46,7 @@ def lead(node: shoal.sync.Node, stopping: Event) -> None:
 
 
 def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers; the server campaigns again after a lost leadership or an outage."""
+    """Run one of three servers; it campaigns again after a lost leadership or any error."""
     logging.basicConfig()  # Celery logs broker errors instead of raising them
     stopping = Event()
     for number in signal.SIGINT, signal.SIGTERM:
@@ -57,8 +57,10 @@ def main(name: str, address: str, *others: str) -> None:
                 lead(node, stopping)
             except shoal.LockTimeout:
                 pass
-            except (shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown) as error:
-                print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
+            except Exception as error:
+                is_bug = not isinstance(error, shoal.ShoalError)
+                LOGGER.warning("%s is not the leader: %s", name, error, exc_info=is_bug)
+                time.sleep(1)
 
 
 if __name__ == "__main__":

@@ -36,9 +36,10 @@ async def main(name: str, address: str, *others: str) -> None:
         while not stopping.is_set():
             try:
                 await run_jobs(node)
-            except shoal.ShoalError as error:
+            except Exception as error:  # noqa: BLE001 - a failed job must not stop the server
                 if not isinstance(error, shoal.LockTimeout):
-                    print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
+                    print(f"{name} is not the leader: {error!r}", file=sys.stderr, flush=True)
+                    await asyncio.sleep(1)
 
 
 if __name__ == "__main__":

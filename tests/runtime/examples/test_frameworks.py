@@ -119,22 +119,41 @@ def test_celery_beat_runs_on_one_process_and_fails_over(start, tmp_path):
     kill_the_leader(processes, senders)
 
 
-@pytest.mark.parametrize("example", ["apscheduler_leader.py", "celery_beat.py"])
-def test_a_scheduler_campaigns_again_after_an_outage(example, tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("example", "function"),
+    [("apscheduler_leader.py", "lead"), ("celery_beat.py", "lead"), ("cron.py", "run_jobs")],
+)
+def test_a_scheduler_pauses_and_campaigns_again_after_any_error(
+    example, function, tmp_path, monkeypatch, caplog, capsys
+):
+    def fail(*_):
+        if not errors:
+            handlers[0]() if handlers else names["stopping"].set()
+            raise shoal.LockTimeout("stopped")
+        raise errors.pop()
+
+    async def fail_later():
+        await asyncio.sleep(0)
+        fail()
+
     monkeypatch.chdir(tmp_path)
     main = runpy.run_path(str(ROOT / "examples" / "runtime" / example))["main"]
-    is_async = example == "apscheduler_leader.py"
+    names, is_async, handlers = main.__globals__, example != "celery_beat.py", []
     errors = [
-        shoal.NoAnswer("outage", sent=False),
-        shoal.OutcomeUnknown("outage"),
-        shoal.NotRunning("stopped"),
+        shoal.NoAnswer("an outage", sent=False),
+        shoal.NotRunning("a full disk"),
+        KeyError("a failed job"),
     ]
-    main.__globals__["lead"] = (AsyncMock if is_async else Mock)(side_effect=errors)
+    sleep = AsyncMock() if is_async else Mock()
+    names["asyncio" if is_async else "time"] = Mock(wraps=asyncio, sleep=sleep)
+    names[function] = (lambda *_: fail_later()) if is_async else fail
+    names["signal"] = Mock(signal=lambda _, handler: handlers.append(handler))
     monkeypatch.setattr("logging.basicConfig", Mock())
-    monkeypatch.setattr("signal.signal", Mock())
 
-    with pytest.raises(shoal.NotRunning, match="stopped"):
-        asyncio.run(main("n1", "127.0.0.1:0")) if is_async else main("n1", "127.0.0.1:0")
+    asyncio.run(main("n1", "127.0.0.1:0")) if is_async else main("n1", "127.0.0.1:0")
+
+    assert sleep.call_count == 3
+    assert "a failed job" in caplog.text + capsys.readouterr().err
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

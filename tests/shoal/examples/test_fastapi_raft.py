@@ -16,8 +16,7 @@ import pytest
 from websockets import InvalidStatus
 from websockets.sync.client import connect
 
-import shoal
-from examples.fastapi_raft import make_app, run_background
+from examples.fastapi_raft import make_app
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -149,16 +148,3 @@ def test_the_guide_quotes_the_example():
 
     for part in quoted.split("\n\n\n"):
         assert indent(part, "    ") in PROGRAM.read_text()
-
-
-def test_the_background_task_continues_after_its_server_was_removed_for_a_while():
-    def election(name):
-        attempts.append(name)
-        if len(attempts) == 2:
-            stopping.set()
-        raise shoal.NotRunning("this server was removed from the cluster")
-
-    attempts, stopping = [], asyncio.Event()
-    asyncio.run(run_background(SimpleNamespace(election=election), stopping))
-
-    assert attempts == ["scheduler"] * 2

@@ -1,16 +1,21 @@
-"""No example's leader begins a job after it is cut off, or with a lost hold; in virtual time."""
+"""The background loops of the manual and the examples, in virtual time."""
 
 import asyncio
+import logging
 import runpy
 import threading
 import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from textwrap import indent
 from types import SimpleNamespace
 
 import pytest
 
+import kvstore as kv
 import shoal.sync
-from tests.manual import ROOT
+from shoal.disk import LogDirectory
+from shoal.drivers import RaftDriver
+from tests.manual import ROOT, blocks
 from tests.support.driver_recipes import Rig, run_virtually
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -42,6 +47,22 @@ def apscheduler(lead, store, _, job):
     store.call(lead, store._service, asyncio.Event())
 
 
+def recipe(_, store, stopping, job):
+    [loop] = [each for each in blocks("how-to/recipes.md", "python") if ".lead(" in each]
+    loop = loop.replace("stopping = asyncio.Event()\n", "")
+    loop = loop.replace("stopping.set()", "await asyncio.sleep(0.5)")
+    names = {"asyncio": asyncio, "logging": logging, "shoal": shoal, "print": lambda *_: job()}
+    exec("async def lead(store, stopping):\n" + indent(loop, "    "), names)
+    store.call(names["lead"], store._service, stopping)
+
+
+def load(run, example, function):
+    if example is None:
+        return None
+    pytest.importorskip(run.__name__)
+    return runpy.run_path(str(next((ROOT / "examples").rglob(f"{example}.py"))))[function]
+
+
 @pytest.mark.parametrize(
     ("run", "example", "function", "heals"),
     [
@@ -50,12 +71,11 @@ def apscheduler(lead, store, _, job):
         (celery, "celery_beat", "lead", False),
         (fastapi, "fastapi_raft", "run_background", False),
         (apscheduler, "apscheduler_leader", "lead", False),
+        (recipe, None, None, False),
     ],
 )
 def test_a_leader_that_is_cut_off_begins_no_job(run, example, function, heals, caplog):
-    pytest.importorskip(run.__name__)
-    lead = runpy.run_path(str(next((ROOT / "examples").rglob(f"{example}.py"))))[function]
-    rig, holds = Rig(), []
+    lead, rig, holds = load(run, example, function), Rig(), []
 
     @asynccontextmanager
     async def serve():
@@ -86,3 +106,150 @@ def test_a_leader_that_is_cut_off_begins_no_job(run, example, function, heals, c
 
     assert holds.count(holds[0]) == 2
     assert "CancelledError" not in caplog.text
+
+
+class Discovered:
+    """A cluster of `a`, `b` and `c` that finds its servers by discovery, and has removed `d`."""
+
+    def __init__(self):
+        self.servers, self.alive, self.left = {}, {}, {}
+        self.is_d_cut_off = False
+
+    def publish(self):
+        for server in self.servers.values():
+            known = [*self.alive.values()], [*self.left.values()]
+            asyncio.get_running_loop().call_soon(server.discover, *known)
+
+    @asynccontextmanager
+    async def run(self, name, expect=0):
+        def send(to, data):
+            if to in self.servers and not (self.is_d_cut_off and "d" in (name, to)):
+                asyncio.get_running_loop().call_later(0.001, self.servers[to].receive, data)
+
+        def announce(text):
+            (self.left if name in self.left else self.alive)[name] = text
+            self.publish()
+
+        log = LogDirectory(name)
+        server = RaftDriver(kv.Replica(), name, log, send=send, announce=announce, expect=expect)
+        self.servers[name] = server
+        async with server:
+            yield server
+        del self.servers[name]
+
+    async def remove_d(self):
+        self.left["d"] = self.alive.pop("d")
+        self.publish()
+        while "d" in self.servers["d"].status().voters:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+
+    @asynccontextmanager
+    async def serve_d(self):
+        """Start `d` again, which cannot rejoin while it is cut off."""
+        async with AsyncExitStack() as stack:
+            for name in "abc":
+                await stack.enter_async_context(self.run(name, expect=3))
+            async with self.run("d") as server:
+                await server.ready()
+                await self.remove_d()
+            self.left.clear()
+            self.is_d_cut_off = True
+            async with self.run("d") as server, shoal.DriverCoordinator(server, grace=0) as store:
+                yield store
+
+
+@contextmanager
+def in_the_background(loop):
+    """Run `loop(stopping)` on a thread, and check that exactly the event ends it."""
+    stopping = threading.Event()
+    (thread := threading.Thread(target=loop, args=[stopping], daemon=True)).start()
+    yield
+    assert thread.is_alive()
+    stopping.set()
+    thread.join(5)
+    assert not thread.is_alive()
+
+
+each_toolkit_loop = pytest.mark.parametrize(
+    ("run", "example", "function"),
+    [
+        (recipe, None, None),
+        (flask, "flask_raft", "schedule"),
+        (fastapi, "fastapi_raft", "run_background"),
+    ],
+)
+
+
+@each_toolkit_loop
+def test_a_leader_logs_a_failed_job_and_pauses(run, example, function, caplog):
+    lead, jobs = load(run, example, function), []
+
+    @asynccontextmanager
+    async def serve():
+        async with Rig() as rig, rig.connect(grace=0) as store:
+            yield store
+
+    def job(*_):
+        jobs.append(time.monotonic())
+        raise KeyError("a bug")
+
+    def program():
+        with (
+            shoal.sync.DriverCoordinator(serve()) as store,
+            in_the_background(lambda stopping: run(lead, store, stopping, job)),
+        ):
+            time.sleep(10)
+
+    run_virtually(lambda: asyncio.to_thread(program))
+
+    assert 3 <= len(jobs) <= 11
+    assert caplog.text.count("KeyError: 'a bug'") == len(jobs)
+
+
+@each_toolkit_loop
+def test_a_leader_waits_for_its_removed_server_to_rejoin(run, example, function, caplog):
+    lead, cluster, jobs = load(run, example, function), Discovered(), []
+
+    def program():
+        with (
+            shoal.sync.DriverCoordinator(cluster.serve_d()) as store,
+            in_the_background(lambda it: run(lead, store, it, lambda *_: jobs.append(None))),
+        ):
+            time.sleep(10)
+            errors = [arg for it in caplog.records for arg in it.args or ()]
+            assert 3 <= sum(isinstance(each, shoal.NotRunning) for each in errors) <= 11
+            cluster.is_d_cut_off = False
+            time.sleep(60)
+
+    run_virtually(lambda: asyncio.to_thread(program))
+
+    assert jobs
+
+
+def test_the_threaded_guides_cache_follows_the_store_after_each_removal():
+    cluster = Discovered()
+    names = {"shoal": shoal, "Event": threading.Event, "LOGGER": logging.getLogger(__name__)}
+    exec(blocks("how-to/threaded-service.md", "python")[1], names)
+
+    def rejoin_and_write(store, value):
+        time.sleep(10)
+        cluster.is_d_cut_off = False
+        store.call(cluster.publish)
+        store.call(cluster.servers["d"].ready)
+        store.put("flags/beta", value)
+        time.sleep(15)
+        assert names["flags"].get("flags/beta") == value
+
+    def program():
+        with (
+            shoal.sync.DriverCoordinator(cluster.serve_d()) as names["store"],
+            in_the_background(names["follow_flags"]),
+        ):
+            rejoin_and_write(names["store"], b"on")
+            names["store"].call(cluster.remove_d)
+            time.sleep(10)
+            assert names["flags"].get("flags/beta") == b"on"
+            cluster.alive["d"] = cluster.left.pop("d")
+            rejoin_and_write(names["store"], b"off")
+
+    run_virtually(lambda: asyncio.to_thread(program))
