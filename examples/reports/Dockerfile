@@ -1,0 +1,13 @@
+# One server. Put Shoal's wheel into this folder, and run `docker build --tag reports:1 .`
+FROM python:3.13-slim
+# The operator's commands need curl.
+RUN apt-get update && apt-get install --yes --no-install-recommends curl \
+  && rm -r /var/lib/apt/lists/* \
+  && useradd --uid 1000 reports && install --directory --owner reports /data
+COPY requirements.txt shoal-*.whl /app/
+RUN pip install --no-cache-dir --requirement /app/requirements.txt /app/shoal-*.whl
+COPY *.py /app/
+USER 1000
+WORKDIR /data
+VOLUME /data
+ENTRYPOINT ["python", "/app/server.py", "--directory", "log"]
