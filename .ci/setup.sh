@@ -69,14 +69,21 @@ need_consul() {
   fi
 }
 
+# need_platforms PACKAGE...: what checks the deployment files, and these further programs.
+need_platforms() {
+  debian systemd curl
+  if [[ -z "${SHOAL_PROGRAMS:-}" ]]; then
+    local folder="$work/programs-$BASHPID" # Each stage has its own.
+    conda "$folder" docker-compose kubernetes-server kubernetes-client "$@"
+    export SHOAL_PROGRAMS="$folder/bin"
+  fi
+}
+
 # Programs that use a Consul, an etcd or a ZooKeeper. Debian's Prometheus cannot query a Consul,
 # but provides `promtool`.
 need_programs() {
   debian prometheus postgresql patroni python3-consul python3-etcd python3-kazoo
-  if [[ -z "${SHOAL_PROGRAMS:-}" ]]; then
-    conda "$work/programs" vault nomad opentofu traefik prometheus kubernetes-server kubernetes-client
-    export SHOAL_PROGRAMS="$work/programs/bin"
-  fi
+  need_platforms vault nomad opentofu traefik prometheus
 }
 
 # constrain FILE: limit the versions that pip installs, also in build environments.

@@ -2,20 +2,20 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
 from contextlib import ExitStack, suppress
 from urllib.request import ProxyHandler, build_opener
 
-from tests.manual import blocks, page
+from tests.manual import blocks
 from tests.support.ports import free_port
+from tests.support.reports import FOLDER
 from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
 
 GUIDE, CLIENTS = "how-to/asyncio-service.md", "how-to/remote-clients.md"
-#: How a guide tells its reader to add a module to the program.
-STEPS = r"add `(from (\w+) import \w+)`\..* add the line `(.*?)` after the line `(.*?)`"
 
 
 def block(path, marker, language="python"):
@@ -31,23 +31,19 @@ def four_ports():
 
 
 class Service(ExitStack):
-    """The servers a to d, in `folder`. With `extended`, they have the guides' two modules."""
+    """The servers a to d, in `folder`. With `extended`, they run all of `examples/reports`."""
 
     def __init__(self, folder, *, extended=False):
         super().__init__()
         self.folder, self.processes = folder, {}
         self.ports = {name: four_ports() for name in "abcd"}
         self.environment = ENVIRONMENT | {"KEY": "5e" * 32}
-        program = block(GUIDE, "asyncio.run(")
         if extended:
-            for path in GUIDE, CLIENTS:
-                statement, module, line, after = re.search(STEPS, page(path)).groups()
-                (folder / f"{module}.py").write_text(block(path, "@asynccontextmanager"))
-                program = program.replace(f" {after}\n", f" {after}\n        {line}\n")
-                program = f"{statement}\n{program}"
-            (folder / "client.py").write_text(block(CLIENTS, "RaftClient("))
+            for file in FOLDER.glob("*.py"):
+                shutil.copy(file, folder)
             self.shell(block(CLIENTS, "openssl", "bash"))
-        (folder / "server.py").write_text(program)
+        else:
+            (folder / "server.py").write_text(block(GUIDE, "asyncio.run("))
 
     def start(self, name, *options):
         """Start a server, whose output is appended to `log(name)`."""
@@ -67,6 +63,10 @@ class Service(ExitStack):
 
     def log(self, name):
         return (self.folder / f"{name}.log").read_text()
+
+    def leader(self, name):
+        """Return the last leader that a server has logged."""
+        return re.findall(r"the leader is '(\w)\.", self.log(name))[-1]
 
     def get(self, name, path):
         """Return `/ready` or `/metrics`."""

@@ -1,16 +1,14 @@
-"""The asyncio guide's complete program, its remote client and its deployment, as written."""
+"""The asyncio guide's complete program and its remote client, as written."""
 
 import asyncio
 import logging
 import re
 import runpy
-import shlex
 import shutil
 import ssl
 import subprocess
 import sys
-from datetime import datetime
-from itertools import pairwise
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -22,28 +20,24 @@ from raft.statemachine.replicated.backups import read_backup
 from shoal.drivers import RaftDriver
 from tests.manual import blocks
 from tests.support.guide_service import CLIENTS, GUIDE, Service, block
+from tests.support.reports import overlaps, reports
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 COUNT = block(CLIENTS, "python client.py", "bash")
 
 
-def reports(service, names):
-    """Return `(time, server, token, is_saved)` for each line about a report, in order of time."""
-    lines = r"(?m)^(.*) INFO report (\d+) (begins|is saved)$"
-    found = [
-        (datetime.fromisoformat(time), int(token), step == "is saved", name)
-        for name in names
-        for time, token, step in re.findall(lines, service.log(name))
-    ]
-    return [(time, name, token, is_saved) for time, token, is_saved, name in sorted(found)]
+def logs(service, names):
+    return {name: service.log(name) for name in names}
 
 
 def next_report(service, names):
     """Wait until one of these servers begins a report, and return its line."""
-    known = reports(service, names)
+    known = reports(logs(service, names))
     return wait_until(
-        lambda: next((it for it in reports(service, names) if it not in known and not it[3]), None),
+        lambda: next(
+            (it for it in reports(logs(service, names)) if it not in known and not it[3]), None
+        ),
         lambda: "".join(map(service.log, names)),
     )
 
@@ -56,15 +50,11 @@ def stop_the_holder(service):
 
     service.stop(holder)
 
-    (saved,) = (it[0] for it in reports(service, holder) if it[2:] == (token, True))
-    began, *_ = wait_until(lambda: [it[0] for it in reports(service, "abc") if it[2] > token])
+    (saved,) = (it[0] for it in reports(logs(service, holder)) if it[2:] == (token, True))
+    began, *_ = wait_until(lambda: [it[0] for it in reports(logs(service, "abc")) if it[2] > token])
     assert 0 <= (began - saved).total_seconds() < 9  # An expiry would take 10 s or more.
     assert not re.search("Traceback|no report", service.log(holder).split(f"report {token} ")[-1])
     return holder
-
-
-def leader(service, name):
-    return re.findall(r"the leader is '(\w)\.", service.log(name))[-1]
 
 
 def test_one_holder_at_a_time_through_sigterm_a_killed_leader_and_a_fourth_server(tmp_path):
@@ -76,20 +66,19 @@ def test_one_holder_at_a_time_through_sigterm_a_killed_leader_and_a_fourth_serve
         service.start(holder := stop_the_holder(service))
         service.wait_until_ready(*"abc")
 
-        service.processes[killed := leader(service, holder)].kill()
+        service.processes[killed := service.leader(holder)].kill()
         survivors = sorted({*"abc"} - {killed})
-        wait_until(lambda: killed not in [leader(service, name) for name in survivors])
+        wait_until(lambda: killed not in [service.leader(name) for name in survivors])
         next_report(service, survivors)
         service.start(killed)
         service.wait_until_ready(*"abc")
 
         service.start("d", "--join")
         service.wait_until_ready("d")
-        wait_until(lambda: any(is_saved for *_, is_saved in reports(service, "d")))
+        wait_until(lambda: any(is_saved for *_, is_saved in reports(logs(service, "d"))))
         assert re.search(r"the voters are \['a\S+ 'b\S+ 'c\S+ 'd\S+\]\n", service.log("a"))
 
-    for before, after in pairwise(reports(service, "abcd")):
-        assert after[1:3] == before[1:3] if after[3] else after[2] > before[2]
+    assert overlaps(logs(service, "abcd")) == []
     assert "Traceback" not in "".join(map(service.log, "abcd"))
 
 
@@ -159,7 +148,7 @@ def test_the_commands_of_the_guides_run_in_order(tmp_path):
         assert service.shell(start + add) == "ready\nready\n"
         assert service.shell(COUNT) == blocks(CLIENTS, "text")[0]
         wait_until(lambda: "voters=('a', 'b', 'c', 'd')" in service.shell(inspect))
-        wait_until(lambda: limits() == (16 << 20, (None, 256 << 20)), timeout=60)
+        wait_until(lambda: limits() == (16 << 20, (None, 64 << 20)), timeout=60)
         name = re.search(r"leader='(\w)'", admin("a", "GET /status"))[1]
         for action, is_held in ("hold", True), ("release", False):
             assert admin(name, f"POST /versions/{action}") == "ok\n"
@@ -214,38 +203,41 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
         assert service.shell(COUNT) == "visit 3\n"
 
 
-@pytest.mark.smoke
-def test_the_systemd_unit_starts_the_program(tmp_path):
-    settings, unit = (
-        dict(re.findall(r"(?m)^(\w+)=(.*)$", text))
-        for text in blocks("operations/deploy.md", "ini")
-    )
-    command = unit["ExecStart"].replace("$ARGUMENTS", settings["ARGUMENTS"])
-    command = command.replace("/opt/reports/bin/python", shlex.quote(sys.executable))
-    command = re.sub(r"10\.0\.0\.(\d):7100", r"127.0.0.1:7\g<1>00", command)
-    with Service(tmp_path) as service:
-        service.shell(f"{command.replace('/opt/reports/', '')} &")
-        service.start("b")
-        service.start("c")
-
-        service.wait_until_ready(*"abc")
-
-    grace = re.search(r"grace=(\d+)", block(GUIDE, "asyncio.run("))[1]
-    assert int(unit["TimeoutStopSec"]) > 2 * int(grace)
-
-
-def test_the_work_continues_after_its_server_was_removed_for_a_while():
+@pytest.mark.parametrize(
+    "error",
+    [shoal.NotRunning("removed"), ConnectionRefusedError(), ExceptionGroup("", [KeyError()])],
+    ids=repr,
+)
+def test_the_work_continues_after_a_removal_or_a_failed_job(error, caplog):
     def lock(name, ttl):
-        attempts.append(name)
+        attempts.append(time.monotonic())
         if len(attempts) == 2:
             stopping.set()
-        raise shoal.NotRunning("this server was removed from the cluster")
+        raise error
 
-    exec(block(GUIDE, "asyncio.run(").partition("async def main")[0], guide := {})
+    exec(block(GUIDE, "asyncio.run("), guide := {"__name__": "server"})
     attempts, stopping = [], asyncio.Event()
     asyncio.run(guide["work"](SimpleNamespace(lock=lock), stopping))
 
-    assert attempts == ["report"] * 2
+    first, second = attempts
+    assert second - first > 0.9
+    assert ("Traceback" in caplog.text) != isinstance(error, shoal.ShoalError)
+
+
+def test_servers_behind_nat_advertise_their_addresses_and_use_their_directories(tmp_path):
+    with Service(tmp_path) as service:
+        service.shell(
+            "".join(
+                f"python server.py {name} 0.0.0.0:7{n}00 127.0.0.1:7100"
+                f" --advertise 127.0.0.1:7{n}00 --directory logs/{n} &\n"
+                for n, name in enumerate("abc", 1)
+            )
+        )
+
+        service.wait_until_ready(*"abc")
+
+    assert sorted(path.name for path in tmp_path.glob("logs/*")) == ["1", "2", "3"]
+    assert not (tmp_path / "data").exists()
 
 
 def test_a_server_that_joins_cannot_restore(tmp_path):

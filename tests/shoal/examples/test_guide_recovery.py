@@ -55,8 +55,8 @@ def test_a_replaced_disk_gets_the_data_and_the_vote(service):
     lose_disk(service, "c")
 
     service.shell(PEERS + REPLACE)
-    status = "curl --fail --silent --unix-socket data/b/admin.sock localhost/status"
-    wait_until(lambda: "voters=('a', 'b', 'c')" in service.shell(status))  # c's former ID has gone
+    status = "curl --fail --silent --unix-socket data/c/admin.sock localhost/status"
+    assert "voters=('a', 'b', 'c')" in service.shell(status)  # c's former ID has gone
     lose_disk(service, "a")
 
     assert count(service) == 2

@@ -1,0 +1,47 @@
+"""systemd and Compose accept the files of `examples/reports`."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.interop.programs.running import conda_forge, environment, find
+from tests.support.reports import FOLDER, copy_folder
+
+pytestmark = [pytest.mark.interop, pytest.mark.essential]
+
+
+def output_of(folder, *command, **variables):
+    """Run a check, which must not even warn."""
+    done = subprocess.run(
+        command,
+        cwd=folder,
+        env=environment(folder) | variables,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout
+
+
+def test_systemd_accepts_the_unit(tmp_path):
+    program = find("systemd-analyze", "apt-get install systemd")
+    unit = (FOLDER / "reports.service").read_text()
+    (tmp_path / "reports.service").write_text(unit.replace("/opt/reports/bin/python", "/bin/true"))
+
+    assert output_of(tmp_path, program, "verify", tmp_path / "reports.service") == ""
+
+
+@pytest.mark.parametrize("options", [{}, {"REPORTS_OPTIONS": "--restore restore"}], ids=str)
+def test_compose_accepts_its_file(options, tmp_path):
+    program = find("docker-compose", conda_forge("docker-compose"))
+    folder = copy_folder(tmp_path / "reports")
+
+    model = json.loads(output_of(folder, program, "config", "--format=json", **options))
+
+    assert all(Path(secret["file"]).is_file() for secret in model["secrets"].values())
+    assert [" ".join(each["command"][5:]) for each in model["services"].values()] == [
+        options.get("REPORTS_OPTIONS", "")
+    ] * 3

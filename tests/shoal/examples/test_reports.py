@@ -1,0 +1,210 @@
+"""`examples/reports` is the guides' program, and its deployment files start it.
+
+`tests/interop/programs/test_reports_manifest.py` operates the StatefulSet.
+"""
+
+import ast
+import json
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.manual import ROOT, page
+from tests.support.guide_service import CLIENTS, GUIDE, Service, block
+from tests.support.reports import (
+    DEPLOYMENT,
+    FOLDER,
+    copy_folder,
+    entry_point,
+    free_network,
+    with_host_names,
+)
+from tests.support.service import ENVIRONMENT
+from tests.support.waiting import wait_until
+
+#: How a guide tells its reader to add a module to the program.
+STEPS = (
+    r"add `(from (\w+) import \w+)` after the other .* add the line `(.*?)` after the line `(.*?)`"
+)
+
+COMPOSE = yaml.safe_load((FOLDER / "compose.yaml").read_text())
+*_, BUDGET, STATEFUL_SET = yaml.safe_load_all((FOLDER / "statefulset.yaml").read_text())
+POD = STATEFUL_SET["spec"]["template"]["spec"]
+(CONTAINER,) = POD["containers"]
+UNIT_LINES = re.findall(r"(?m)^(\w+)=(.*)$", (FOLDER / "reports.service").read_text())
+UNIT = dict(UNIT_LINES)
+
+
+def test_following_the_guides_gives_the_files():
+    program, files, imports = block(GUIDE, "asyncio.run("), {}, ""
+    for path in GUIDE, CLIENTS:
+        statement, module, line, after = re.search(STEPS, page(path)).groups()
+        files[f"{module}.py"] = block(path, "@asynccontextmanager")
+        program = program.replace(f" {after}\n", f" {after}\n        {line}\n")
+        imports += f"{statement}\n"
+    *_, last = re.finditer(r"(?m)^(from|import) .*\n", program)
+    files["server.py"] = f"{program[: last.end()]}\n{imports}{program[last.end() :]}"
+    files["client.py"] = block(CLIENTS, "RaftClient(")
+
+    assert files == {file.name: file.read_text() for file in FOLDER.glob("*.py")}
+    assert block(CLIENTS, "openssl", "bash") in (FOLDER / "secrets.sh").read_text()
+
+
+@pytest.mark.parametrize("file", ["reports/routes.py", "service/server.py"])
+def test_a_tls_listener_has_a_small_backlog(file):
+    nodes = ast.walk(ast.parse((ROOT / "examples" / file).read_text()))
+    calls = [
+        {it.arg: it.value for it in node.keywords} for node in nodes if isinstance(node, ast.Call)
+    ]
+
+    assert [call["backlog"].value for call in calls if "ssl_context" in call] == [8]
+
+
+def test_the_files_allow_the_time_for_the_stop():
+    grace = int(re.search(r"grace=(\d+)", (FOLDER / "server.py").read_text())[1])
+    times = [UNIT["TimeoutStopSec"], POD["terminationGracePeriodSeconds"]]
+    times += [each["stop_grace_period"].removesuffix("s") for each in COMPOSE["services"].values()]
+
+    assert min(map(int, times)) > 2 * grace
+
+
+def test_the_files_have_one_memory_limit():
+    limits = {UNIT["MemoryMax"], CONTAINER["resources"]["limits"]["memory"].removesuffix("i")}
+    limits |= {each["mem_limit"].upper() for each in COMPOSE["services"].values()}
+
+    (limit,) = limits
+    assert f"to {limit[:-1]} GiB" in page(DEPLOYMENT)
+
+
+def test_no_file_runs_the_server_as_root():
+    (user,) = re.findall(r"(?m)^USER (\d+)$", (FOLDER / "Dockerfile").read_text())
+
+    assert int(user) == POD["securityContext"]["runAsUser"] > 0
+    assert not any("user" in each for each in COMPOSE["services"].values())
+    assert UNIT["DynamicUser"] == "yes"
+
+
+def test_the_disruption_budget_protects_the_servers():
+    assert BUDGET["spec"] == {"maxUnavailable": 1, "selector": STATEFUL_SET["spec"]["selector"]}
+
+
+@pytest.mark.parametrize(
+    ("pod", "has_backup", "flags"),
+    [
+        ("reports-0", False, []),
+        ("reports-2", False, []),
+        ("reports-3", False, ["--join"]),
+        ("my-2-reports-10", False, ["--join"]),
+        ("reports-2", True, ["--restore", "restore"]),
+        ("reports-3", True, ["--join"]),
+    ],
+)
+def test_only_the_first_three_pods_can_form_a_cluster(pod, has_backup, flags, tmp_path):
+    (tmp_path / "python").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "python").chmod(0o755)
+    if has_backup:
+        (tmp_path / "restore").touch()
+    environment = {"PATH": f"{tmp_path}:{ENVIRONMENT['PATH']}", "POD": pod, "POD_IP": "10.0.0.1"}
+
+    command = CONTAINER["command"] + CONTAINER["args"]
+    words = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True).split()
+
+    assert words[words.index("log") + 1 :] == flags
+
+
+# --- real processes
+
+
+def in_processes(test):
+    return pytest.mark.slow(pytest.mark.real_time(test))
+
+
+def start(stack, command, directory, environment):
+    directory.mkdir()
+    process = stack.enter_context(subprocess.Popen(command, cwd=directory, env=environment))
+    stack.callback(process.kill)
+    return process
+
+
+def count_a_visit_and_stop(folder, addresses, processes):
+    urls = [f"{name}=https://{address}:7103" for name, address in addresses.items()]
+    environment = ENVIRONMENT | {"CREDENTIALS_DIRECTORY": "secrets"}
+    command = [sys.executable, "client.py", *urls]
+    assert subprocess.check_output(command, cwd=folder, env=environment) == b"visit 1\n"
+    for process in processes:
+        process.send_signal(signal.SIGTERM)
+    assert [process.wait(60) for process in processes] == [0, 0, 0]
+
+
+def succeeds(script):
+    return subprocess.run(["sh", "-c", script], env=ENVIRONMENT, check=False).returncode == 0
+
+
+@in_processes
+def test_the_command_of_the_unit_starts_a_server(tmp_path):
+    pytest.importorskip("aiohttp")
+    folder, network = copy_folder(tmp_path / "reports"), free_network()
+    addresses = {name: f"{network}.{n}" for n, name in enumerate("abc", 1)}
+    steps = block(DEPLOYMENT, "systemctl enable", "sh").replace("/etc/", f"{tmp_path}/")
+    (secrets, settings) = re.findall(r"(?m)^.*(?:secrets/|ARGUMENTS).*$", steps)
+    subprocess.run(["sh", "-ec", f"{secrets}\n{settings}"], cwd=folder, check=True)
+    (credentials := tmp_path / "credentials").mkdir()
+    for name, file in (value.split(":") for key, value in UNIT_LINES if key == "LoadCredential"):
+        shutil.copy(file.replace("/etc/", f"{tmp_path}/"), credentials / name)
+    arguments = Path(UNIT["EnvironmentFile"].replace("/etc/", f"{tmp_path}/")).read_text()
+    peers = arguments.removeprefix("ARGUMENTS=").replace("10.0.0", network).split()[2:]
+    line = UNIT["ExecStart"].replace("/opt/reports/bin/", "").replace("/opt/", f"{tmp_path}/")
+    environment = ENVIRONMENT | {"CREDENTIALS_DIRECTORY": str(credentials)}
+
+    with ExitStack() as stack:
+        processes = []
+        for name, address in addresses.items():
+            command = line.replace("$ARGUMENTS", shlex.join([name, f"{address}:7100", *peers]))
+            processes.append(start(stack, command.split(), tmp_path / name, environment))
+        wait_until(lambda: succeeds(f"curl --fail --silent {network}.1:7102/ready"), timeout=60)
+        count_a_visit_and_stop(folder, addresses, processes)
+
+
+@in_processes
+def test_the_commands_of_compose_start_three_servers(tmp_path):
+    pytest.importorskip("aiohttp")
+    folder, network = copy_folder(tmp_path / "reports"), free_network()
+    addresses = {name: f"{network}.{n}" for n, name in enumerate(COMPOSE["services"], 1)}
+    (names := tmp_path / "names").write_text(json.dumps({k: [v] for k, v in addresses.items()}))
+    (secrets := tmp_path / "run" / "secrets").mkdir(parents=True)
+    image = [word.replace("/app", str(folder)) for word in entry_point()]
+
+    with ExitStack() as stack:
+        processes = []
+        for name, service in COMPOSE["services"].items():
+            for secret in {*service["secrets"]} - {file.name for file in secrets.iterdir()}:
+                shutil.copy(folder / COMPOSE["secrets"][secret]["file"], secrets / secret)
+            own = {key: f"{tmp_path}{value}" for key, value in service["environment"].items()}
+            command = image + service["command"].replace("${REPORTS_OPTIONS:-}", "").split()
+            processes.append(start(stack, command, tmp_path / name, with_host_names(names) | own))
+        for service in COMPOSE["services"].values():
+            check = service["healthcheck"]["test"]
+            check = check.replace("$$(hostname)", addresses[service["hostname"]])
+            wait_until(lambda check=check: succeeds(check), timeout=60)
+        count_a_visit_and_stop(folder, addresses, processes)
+
+
+@in_processes
+def test_a_copy_of_the_folder_runs_on_a_wheel_outside_the_checkout(tmp_path):
+    copy, try_it = (block(DEPLOYMENT, marker, "sh") for marker in ("cp -r", "jobs -p"))
+    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    with Service(tmp_path) as service:
+        del service.environment["PYTHONPATH"]
+        steps = copy.replace("../reports", str(tmp_path / "copy")) + try_it
+
+        output = service.shell(f". venv/bin/activate\ncd {shlex.quote(str(ROOT))}\n{steps}")
+
+    assert output.endswith("ready\nvisit 1\n")
