@@ -13,7 +13,7 @@ import pytest
 
 import kvstore as kv
 import shoal.sync
-from shoal.disk import LogDirectory
+from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver
 from tests.manual import ROOT, blocks
 from tests.support.driver_recipes import Rig, run_virtually
@@ -112,7 +112,7 @@ class Discovered:
     """A cluster of `a`, `b` and `c` that finds its servers by discovery, and has removed `d`."""
 
     def __init__(self):
-        self.servers, self.alive, self.left = {}, {}, {}
+        self.servers, self.logs, self.alive, self.left = {}, {}, {}, {}
         self.is_d_cut_off = False
 
     def publish(self):
@@ -130,7 +130,7 @@ class Discovered:
             (self.left if name in self.left else self.alive)[name] = text
             self.publish()
 
-        log = LogDirectory(name)
+        log = self.logs.setdefault(name, MemoryStorage())
         server = RaftDriver(kv.Replica(), name, log, send=send, announce=announce, expect=expect)
         self.servers[name] = server
         async with server:
