@@ -61,7 +61,7 @@ nav:
       - operations/monitoring.md
       - operations/security.md
       - operations/upgrade.md
-      - operations/*
+      - operations/damaged-disks.md
       - reference/old-releases.md
   - The runtime:
       - Overview: concepts/runtime.md
@@ -72,6 +72,7 @@ nav:
           - how-to/frameworks.md
           - how-to/test-servers.md
           - how-to/*
+      - Operations: [runtime/deploy.md, runtime/recover.md, runtime/*, operations/postgresql.md]
       - Servers: [servers/*, reference/*-settings.md]
       - Reference: [reference/*]
       - Performance: concepts/runtime-performance.md

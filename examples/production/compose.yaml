@@ -10,7 +10,7 @@ x-server: &server
   environment:
     SHOAL_KEY: ${SHOAL_KEY:?set SHOAL_KEY to the encryption key}
   command: ["--directory", "/data", "--quota", "64MiB", "--expect", "3", "--join", "n1", "--join", "n2", "--join", "n3"]
-  mem_limit: 4g # fits the quota; see Sizing in docs/operations/deploy.md
+  mem_limit: 4g # fits the quota; see Sizing in docs/runtime/deploy.md
   restart: unless-stopped
 
 services:

@@ -1,4 +1,4 @@
-# A pod with the volume of shoal-0, for `shoal store restore`; see docs/operations/deploy.md.
+# A pod with the volume of shoal-0, for `shoal store restore`; see docs/runtime/deploy.md.
 apiVersion: v1
 kind: Pod
 metadata:

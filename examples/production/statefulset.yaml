@@ -1,5 +1,5 @@
 # Three servers of a replicated store.
-# Before you scale down, run `shoal store remove` for each pod; see docs/operations/deploy.md.
+# Before you scale down, run `shoal store remove` for each pod; see docs/runtime/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -68,7 +68,7 @@ spec:
             failureThreshold: 6
           resources:
             requests: {cpu: 100m, memory: 1Gi}
-            limits: {memory: 4Gi} # fits the quota; see Sizing in deploy.md
+            limits: {memory: 4Gi} # fits the quota; see Sizing in docs/runtime/deploy.md
           volumeMounts:
             - {name: data, mountPath: /data}
   volumeClaimTemplates:

@@ -63,7 +63,7 @@ def test_the_commands_for_one_server_work_in_order(tmp_path):
 
 @pytest.mark.slow
 def test_the_deployment_commands_form_a_cluster(tmp_path):
-    lines = map(FreeAddresses(), shoal_commands("operations/deploy.md"))
+    lines = map(FreeAddresses(), shoal_commands("runtime/deploy.md"))
     with ExitStack() as stack:
         servers = start_servers(stack, lines, tmp_path)
 
@@ -106,12 +106,15 @@ def test_every_file_that_is_named_exists():
     assert [name for name in named if not (ROOT / name).exists()] == []
 
 
-@pytest.mark.parametrize("path", ["operations/monitoring.md", "operations/security.md"])
+@pytest.mark.parametrize(
+    "path", ["operations/monitoring.md", "operations/security.md", "runtime/monitoring.md"]
+)
 def test_every_quoted_log_message_is_in_the_source(path):
     tables = "".join(re.findall(r"(?m)^\| Message contains .*\n((?:\|.*\n)+)", page(path)))
     first_column = " ".join(re.findall(r"^\| (.*?) \|", tables, re.MULTILINE))
     quoted = set(re.findall(r"`(.*?)`", first_column)) - {"INFO", "ERROR", "CRITICAL"}
-    source = "".join(path.read_text(encoding="utf-8") for path in ROOT.glob("shoal/**/*.py"))
+    files = [*ROOT.glob("shoal/**/*.py"), *ROOT.glob("raft/**/*.py")]
+    source = "".join(path.read_text(encoding="utf-8") for path in files)
 
     assert quoted
     assert [text for text in quoted if text not in source] == []

@@ -140,7 +140,7 @@ class Pods:
 
 @pytest.mark.slow
 def test_the_documented_scaling_ends_with_three_voters(tmp_path, capsys):
-    (steps,) = [text for text in blocks("operations/deploy.md", "sh") if "kubectl scale" in text]
+    (steps,) = [text for text in blocks("runtime/deploy.md", "sh") if "kubectl scale" in text]
     with ExitStack() as stack:
         pods = Pods(tmp_path, stack)
         pods.kubectl("scale", "statefulset", "shoal", "--replicas=3")
@@ -158,7 +158,7 @@ def test_the_documented_scaling_ends_with_three_voters(tmp_path, capsys):
 
 @pytest.mark.slow
 def test_the_documented_restore_returns_to_the_backup_and_keeps_the_old_data(tmp_path, capsys):
-    (steps,) = [text for text in blocks("operations/deploy.md", "sh") if "restore.yaml" in text]
+    (steps,) = [text for text in blocks("runtime/deploy.md", "sh") if "restore.yaml" in text]
     with ExitStack() as stack:
         pods = Pods(tmp_path, stack)
 

@@ -118,7 +118,7 @@ def test_metrics_are_served_on_a_dedicated_port() -> None:
 
 @pytest.mark.slow
 def test_the_metrics_page_is_accurate(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs/operations/monitoring.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/runtime/monitoring.md").read_text()
     found = re.search(r"```python\n(.*?)```\n\n```text\n(.*?)```", page, re.DOTALL)
     assert found is not None
     program = (
@@ -137,7 +137,7 @@ def test_the_metrics_page_is_accurate(tmp_path: Path) -> None:
 
 
 def test_the_page_names_only_metrics_that_exist(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs/operations/monitoring.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/runtime/monitoring.md").read_text()
     named = set(re.findall(r"`(shoal_\w+)`", page.partition("## Members and nodes")[2]))
     # Some appear only on a leader, or with certificates, replicated objects, holds or jobs.
     source = "".join(path.read_text("utf-8") for path in Path(shoal.__file__).parent.rglob("*.py"))
