@@ -1,0 +1,34 @@
+"""`bench_tls_crowd` requires a lasting recovery, and notices wrong counts."""
+
+from itertools import accumulate
+
+import pytest
+
+pytest.importorskip("aiohttp")
+
+from tests.benchmarks import bench_tls_crowd
+
+
+@pytest.mark.parametrize(
+    ("writes", "expected"),
+    [
+        ([20] * 15, 0),
+        ([20] * 14, None),
+        ([0] * 7 + [20] * 15, 7),
+        ([20] * 10 + [0] * 3 + [20] * 15, 13),
+        ([17] * 60, None),
+    ],
+)
+def test_a_recovery_must_last(writes, expected):
+    assert bench_tls_crowd.recovery([0, *accumulate(writes)], 100) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_a_crowd_whose_writes_are_not_stored_fails_the_run(monkeypatch):
+    monkeypatch.setattr(bench_tls_crowd.kv, "Increment", bench_tls_crowd.kv.Get)
+    monkeypatch.setattr(bench_tls_crowd, "EVERY", 1)
+    monkeypatch.setattr(bench_tls_crowd, "STEADY", 1)
+
+    with pytest.raises(AssertionError, match="4 keys have a wrong count"):
+        bench_tls_crowd.run("crash", 4, limit=5)
