@@ -68,31 +68,35 @@ def outcome(holder, recipe=RECIPES["lock"]):
 
 
 @each_recipe
-@each_call
-def test_a_cancellation_continues(recipe, call, caplog):
+def test_a_cancellation_continues(recipe, caplog):
     async def holder(store, lock):
         await lock.acquire()
         try:
             await lose(store, lock)
             await be_cancelled()
         finally:
-            await call(lock.release())
+            await lock.release()
 
     assert outcome(holder, recipe) is asyncio.CancelledError
     assert "a: lost " in caplog.text
 
 
-@each_call
-def test_a_cancellation_continues_if_a_helper_task_has_acquired(call):
-    async def holder(store, lock):
-        await call(lock.acquire())
+def test_a_shielded_job_learns_of_the_loss_while_the_acquirer_is_cancelled():
+    async def job(store, lock):
         try:
             await lose(store, lock)
-            await be_cancelled()
         finally:
             await lock.release()
 
-    assert outcome(holder) is asyncio.CancelledError
+    async def holder(store, lock):
+        await lock.acquire()
+        task = asyncio.create_task(job(store, lock))
+        try:
+            await be_cancelled()
+        finally:
+            await asyncio.shield(task)
+
+    assert outcome(holder) is shoal.LockLost
 
 
 def test_a_cancellation_continues_if_only_the_release_finds_the_loss():
@@ -158,16 +162,15 @@ def test_a_block_that_is_lost_with_its_jobs_lock_ends():
     assert (outcome(holder), steps) == (shoal.LockLost, [])
 
 
-@each_call
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit])
-def test_an_exit_continues(kind, call):
+def test_an_exit_continues(kind):
     async def holder(store, lock):
         await lock.acquire()
         try:
             await lose(store, lock)
             raise kind
         finally:
-            await call(lock.release())
+            await lock.release()
 
     assert outcome(holder) is kind
 
@@ -202,6 +205,19 @@ def test_a_cleanup_learns_of_the_loss_of_a_lock_that_it_has_taken(cause, call):
             await lock.acquire()
             await lose(store, lock)
             await call(lock.release())
+
+    assert outcome(holder) is shoal.LockLost
+
+
+@each_call
+def test_a_cleanup_learns_of_the_loss_if_a_helper_task_has_acquired(call):
+    async def holder(store, lock):
+        try:
+            await be_cancelled()
+        finally:
+            await call(lock.acquire())
+            await lose(store, lock)
+            await lock.release()
 
     assert outcome(holder) is shoal.LockLost
 
@@ -249,7 +265,7 @@ def test_a_blocking_release_in_a_task_lets_a_later_cancellation_continue(
 ):
     async def holder():
         if not is_cleanup:
-            await asyncio.to_thread(take_and_lose, blocking, lock)
+            take_and_lose(blocking, lock)
         try:
             await be_cancelled()
         finally:
