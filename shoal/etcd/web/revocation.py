@@ -19,7 +19,10 @@ LOGGER = logging.getLogger("shoal.etcd")
 
 #: The seconds between two warnings about the same file.
 _WARNING_INTERVAL: Final = 600.0
-_PEM: Final = re.compile(rb"-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----")
+#: A list that is not commented out. OpenSSL skips one after spaces or a byte-order mark.
+_PEM: Final = re.compile(
+    rb"^[ \t\xef\xbb\xbf]*-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----", re.MULTILINE
+)
 _DATE: Final = "%Y-%m-%d %H:%M:%S UTC"
 
 
@@ -48,8 +51,9 @@ class RevocationFile:
         Raises:
             CannotStart: The file is invalid. `context` must then be discarded.
         """
+        path = Path(self._path)
         try:
-            lists = _parse(Path(self._path).read_bytes())
+            lists = _parse(path.read_bytes()) if path.is_file() else []  # A pipe can be read once.
             _load(context, self._path, len(lists))
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or error
@@ -100,7 +104,11 @@ def _decode(der: bytes) -> _List:
         found = x509.load_der_x509_crl(der)
     except x509.InvalidVersion as error:
         raise ValueError(error) from error
-    return _List(found.issuer.rfc4514_string(), found.last_update_utc, found.next_update_utc)
+    try:
+        issuer = found.issuer.rfc4514_string()
+    except ValueError:  # OpenSSL accepts names that `cryptography` does not, such as in Latin-1.
+        issuer = f"the CA that signed {found.signature[-8:].hex()}"
+    return _List(issuer, found.last_update_utc, found.next_update_utc)
 
 
 def _load(context: ssl.SSLContext, path: str, count: int) -> None:

@@ -1,7 +1,9 @@
 """The formats, the contents and the dates of `--client-crl-file`."""
 
 import codecs
+import os
 import re
+from base64 import encodebytes
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -78,6 +80,7 @@ def port(tmp_path):
         pytest.param(lambda a, b: a + b.rstrip(), id="no last line end"),
         pytest.param(lambda a, b: b"Issuer: a\n" + a + b"\nIssuer: b\n" + b, id="text"),
         pytest.param(lambda a, b: a + b + a.replace(b"\n", b"\r\n"), id="repeated"),
+        pytest.param(lambda a, b: b"#" + b[:-2].replace(b"\nMI", b"\n#") + b"-\n" + a + b, id="#"),
     ],
 )
 def test_each_list_in_the_file_applies(port, save, caplog):
@@ -103,6 +106,29 @@ def test_each_list_in_the_file_applies(port, save, caplog):
 )
 def test_an_unusable_file_stops_the_start(port, save, cause):
     assert cause in port.error(save(port.a))
+
+
+def test_an_issuer_in_latin_1_is_accepted(port, caplog):
+    der = crl(port.other, days=(-2, -1), encoding=serialization.Encoding.DER)
+    der = der.replace(b"\x0c\x05other", b"\x14\x05\xf6ther")  # UTF8String to T61String
+    latin = b"-----BEGIN X509 CRL-----\n%s-----END X509 CRL-----\n" % encodebytes(der)
+    port.start(crl(port.a) + latin)
+
+    assert port.refusal(port.a) == ""
+    assert f"list of 'the CA that signed {der[-8:].hex()}' expired" in caplog.text
+
+
+@pytest.mark.skipif(not Path("/dev/fd").is_dir(), reason="needs /dev/fd")
+def test_the_file_can_be_a_pipe(port):
+    reader, writer = os.pipe()
+    os.write(writer, crl(port.a) + crl(port.b, SERIAL))
+    os.close(writer)
+    port.file, port.save = f"/dev/fd/{reader}", lambda _: None
+    try:
+        port.start(b"")
+        assert (port.refusal(port.a), port.refusal(port.b)) == ("", "certificate revoked")
+    finally:
+        os.close(reader)
 
 
 def test_a_certificate_in_the_file_never_becomes_trusted(port, caplog):
