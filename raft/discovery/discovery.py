@@ -274,6 +274,16 @@ class Discovery(NoShallowCopy):
         return True
 
 
+def promised_to_restore(discovery: Discovery, cluster: str) -> bool:
+    """Return whether the server has promised to form `cluster` from a backup.
+
+    `BootstrapState.founds` is false for a founder that hears from the leader before it has seen the
+    last promise. Such a server receives its backup from the leader.
+    """
+    state = discovery._identity.state  # noqa: SLF001 - a method of `Discovery`, but not public
+    return any(promise.backup and promise.cluster == cluster for promise in state.promises)
+
+
 def _tagged(texts: Iterable[str | bytes | None], liveness: Liveness) -> dict[str | bytes, Liveness]:
     if isinstance(texts, (str, bytes, dict)):
         raise TypeError(f"pass a list of announcements, not {type(texts).__name__}")

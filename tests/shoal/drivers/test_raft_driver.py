@@ -381,6 +381,17 @@ async def test_a_backup_that_is_not_restored_is_reported(cluster, caplog):
     assert ignored_backups(caplog) == ["a: `backup` is not restored, because the storage has a log"]
 
 
+@pytest.mark.real_time
+def test_a_server_starts_while_a_test_mocks_its_own_threads(monkeypatch):
+    async def main():
+        with monkeypatch.context() as patch:
+            patch.setattr("threading.Thread", None)
+            async with alone() as server:
+                assert await server.submit(b"7") == b"7"
+
+    asyncio.run(main())
+
+
 def ignored_backups(caplog):
     return [message for message in caplog.messages if "is not restored" in message]
 
@@ -413,6 +424,27 @@ async def test_a_server_that_joins_instead_of_restoring_warns(
         "a: `backup` is not restored, because the storage has a log",
     ]
     assert len(warnings) == 1
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_founder_of_an_empty_cluster_warns_of_a_backup_that_it_gets_later(cluster, caplog):
+    async with Servers(discovered=True) as servers:
+        servers.publish = lambda: None
+        for name in NAMES:
+            await servers.start(name)
+        await asyncio.sleep(1)
+        servers["c"].discover(servers.alive.values())  # It promises, without a backup.
+        await asyncio.sleep(1)
+        await servers.stop("c")
+        servers.publish = lambda: [servers[it].discover(servers.alive.values()) for it in "ab"]
+        servers.publish()
+        await servers["a"].ready()
+        await (await servers.start("c", backup=bytes)).ready()
+        await asyncio.sleep(5)
+
+    (warning,) = ignored_backups(caplog)
+    assert "has joined an existing cluster" in warning
 
 
 @pytest.mark.slow
