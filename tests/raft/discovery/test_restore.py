@@ -8,6 +8,7 @@ import pytest
 
 from raft import Config
 from raft.discovery import Discovery, server_id
+from raft.discovery.discovery import promised_to_restore
 from raft.statemachine import Applier, InlineStateMachine, ReplicatedStateMachine, Task
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage
@@ -107,6 +108,9 @@ def test_only_the_founders_read_the_backup(kind, streams):
     hosts.assert_all_have(b"old new")
     assert gone.reads == 0
     assert not any(hosts.problems.values())
+    (cluster,) = hosts.clusters
+    restored = {name for name in "abcd" if promised_to_restore(hosts.discoveries[name], cluster)}
+    assert restored == {"b", "c"}
 
 
 @pytest.mark.slow
