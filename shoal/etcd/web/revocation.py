@@ -107,7 +107,7 @@ def _decode(der: bytes) -> _List:
     try:
         issuer = found.issuer.rfc4514_string()
     except ValueError:  # OpenSSL accepts names that `cryptography` does not, such as in Latin-1.
-        issuer = f"the CA that signed {found.signature[-8:].hex()}"
+        issuer = "a CA with an unreadable name"
     return _List(issuer, found.last_update_utc, found.next_update_utc)
 
 

@@ -115,7 +115,7 @@ def test_an_issuer_in_latin_1_is_accepted(port, caplog):
     port.start(crl(port.a) + latin)
 
     assert port.refusal(port.a) == ""
-    assert f"list of 'the CA that signed {der[-8:].hex()}' expired" in caplog.text
+    assert "list of 'a CA with an unreadable name' expired" in caplog.text
 
 
 @pytest.mark.skipif(not Path("/dev/fd").is_dir(), reason="needs /dev/fd")
