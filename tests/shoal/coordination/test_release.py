@@ -108,6 +108,7 @@ def test_a_cancellation_continues_if_only_the_release_finds_the_loss():
             await be_cancelled()
         finally:
             await lock.release()
+            assert await lock.wait_lost(0)
 
     assert outcome(holder) is asyncio.CancelledError
 
