@@ -137,6 +137,20 @@ def test_a_wrapper_of_start_reaches_a_workers_handlers(store, tags):
     assert seen == [tags]
 
 
+def test_a_workers_handlers_run_in_a_subclass_that_has_replaced_thread(store, monkeypatch):
+    class Traced(threading.Thread):
+        pass
+
+    monkeypatch.setattr(threading, "Thread", Traced)
+    seen, stop = [], threading.Event()
+    store.queue("q").put(b"")
+    store.queue("q").work(
+        lambda _: (seen.append(type(threading.current_thread())), stop.set()), stop=stop
+    )
+
+    assert seen == [Traced]
+
+
 def test_a_wrapper_of_start_reaches_the_application_thread(tags):
     async def main():
         async with lone() as server:
