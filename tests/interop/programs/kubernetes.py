@@ -98,7 +98,8 @@ class Kubernetes:
             server.request(method, f"/api/v1/namespaces/default/{path}", text, headers)
             response = server.getresponse()
             found = json.load(response)
-        if response.status in {404, 409}:  # The object has gone, or another has taken its name.
+        # The object has gone, or another has taken its name.
+        if response.status in {404, 409} or "metadata.uid: Invalid" in found.get("message", ""):
             return None
         assert response.status < 300, found
         return found

@@ -18,4 +18,5 @@ def getaddrinfo(host, *args, **options):
     return [found for each in addresses for found in _getaddrinfo(each, *args, **options)]
 
 
-socket.getaddrinfo = getaddrinfo
+if "HOST_NAMES" in os.environ:  # pytest also imports this module, to look for doctests
+    socket.getaddrinfo = getaddrinfo
