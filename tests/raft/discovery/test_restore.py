@@ -9,6 +9,7 @@ import pytest
 from raft import Config
 from raft.discovery import Discovery, server_id
 from raft.discovery.discovery import promised_to_restore
+from raft.discovery.identity import restore_announcement
 from raft.statemachine import Applier, InlineStateMachine, ReplicatedStateMachine, Task
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage
@@ -86,6 +87,15 @@ class Restoring(Hosts):
 
 def founders(**files):
     return {name: files.get(name, File()) for name in "abc"}
+
+
+def test_the_sample_is_as_long_as_any_announcement_of_a_restore():
+    hosts, sizes = Restoring(founders()), set()
+    for _ in range(20):
+        hosts.run(STEP)
+        sizes |= {len(text) for text in hosts.registry.values()}
+
+    assert 0 <= len(restore_announcement("a")) - max(sizes) < 8
 
 
 @pytest.mark.slow
