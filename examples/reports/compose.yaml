@@ -21,19 +21,19 @@ services:
     hostname: a
     command: a a:7100 a:7100 b:7100 c:7100 ${REPORTS_OPTIONS:-}
     ports: ["127.0.0.1:7103:7103"]
-    volumes: ["a:/data"]
+    volumes: ["data-a:/data"]
   b:
     <<: *server
     hostname: b
     command: b b:7100 a:7100 b:7100 c:7100 ${REPORTS_OPTIONS:-}
     ports: ["127.0.0.1:7203:7103"]
-    volumes: ["b:/data"]
+    volumes: ["data-b:/data"]
   c:
     <<: *server
     hostname: c
     command: c c:7100 a:7100 b:7100 c:7100 ${REPORTS_OPTIONS:-}
     ports: ["127.0.0.1:7303:7103"]
-    volumes: ["c:/data"]
+    volumes: ["data-c:/data"]
 
 secrets:
   key: {file: secrets/key}
@@ -42,6 +42,6 @@ secrets:
   client.crt: {file: secrets/client.crt}
 
 volumes:
-  a:
-  b:
-  c:
+  data-a:
+  data-b:
+  data-c:

@@ -45,3 +45,8 @@ def test_compose_accepts_its_file(options, tmp_path):
     assert [" ".join(each["command"][5:]) for each in model["services"].values()] == [
         options.get("REPORTS_OPTIONS", "")
     ] * 3
+    # Compose reads a volume's name of one letter as a Windows drive.
+    mounts = [mount for each in model["services"].values() for mount in each["volumes"]]
+    assert [(mount.get("source"), mount["target"]) for mount in mounts] == [
+        (volume, "/data") for volume in model["volumes"]
+    ]
