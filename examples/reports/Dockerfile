@@ -6,7 +6,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends curl \
   && useradd --uid 1000 reports && install --directory --owner reports /data
 COPY requirements.txt shoal-*.whl /app/
 RUN pip install --no-cache-dir --requirement /app/requirements.txt /app/shoal-*.whl
-COPY *.py /app/
+# Also copy your job's packages and data files, but not `secrets/`.
+COPY --chmod=644 *.py /app/
 USER 1000
 WORKDIR /data
 VOLUME /data

@@ -16,7 +16,7 @@ FOLDER = Path(os.getenv("CREDENTIALS_DIRECTORY", ""))
 
 
 def open_session() -> aiohttp.ClientSession:
-    tls = ssl.create_default_context(cafile=FOLDER / "server.crt")
+    tls = ssl.create_default_context(cafile=(FOLDER / "server.crt").resolve(strict=True))
     tls.check_hostname = False  # The client trusts this one certificate, at any address.
     tls.load_cert_chain(FOLDER / "client.crt", FOLDER / "client.key")
     pool = aiohttp.TCPConnector(ssl=tls, limit=0, limit_per_host=16)

@@ -25,7 +25,8 @@ async def serve_clients(server: RaftDriver[Any], host: str, port: int) -> AsyncI
         except RequestError as error:
             return web.Response(status=503, text=str(error))
 
-    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=FOLDER / "client.crt")
+    trusted = (FOLDER / "client.crt").resolve(strict=True)  # `ssl` does not name a missing file.
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=trusted)
     tls.verify_mode = ssl.CERT_REQUIRED
     tls.load_cert_chain(FOLDER / "server.crt", FOLDER / "server.key")
     app = web.Application()

@@ -26,15 +26,20 @@ async def work(store: shoal.DriverCoordinator, stopping: asyncio.Event) -> None:
         try:
             async with store.lock("report", ttl=10) as hold:
                 LOGGER.info("report %d begins", hold.fencing)
-                await asyncio.sleep(2)  # your job
+                await asyncio.sleep(2)  # your job; run blocking code with `asyncio.to_thread`
                 write = shoal.txn.put("last-report", store.name.encode())
                 if await store.transact(write, when=[shoal.txn.holding(hold)]):
                     LOGGER.info("report %d is saved", hold.fencing)
         except shoal.ShoalError as error:  # such as a lost lock, no majority, or the stop
             LOGGER.warning("no report: %r", error)
             await asyncio.sleep(1)
-        except Exception:
+        except (Exception, SystemExit):  # Otherwise, the job would stop each server in turn.
             LOGGER.exception("the job has failed")
+            await asyncio.sleep(1)
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            LOGGER.exception("the job has awaited a cancelled task")
             await asyncio.sleep(1)
 
 

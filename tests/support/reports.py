@@ -21,7 +21,7 @@ def copy_folder(target, job=None):
     shutil.copytree(FOLDER, target, ignore=shutil.ignore_patterns("secrets", "data"))
     subprocess.run(["./secrets.sh"], cwd=target, check=True, capture_output=True)
     if job:
-        program, count = re.subn(r"\S.*# your job", job, (target / "server.py").read_text())
+        program, count = re.subn(r"\S.*# your job.*", job, (target / "server.py").read_text())
         assert count == 1
         (target / "server.py").write_text(program)
     return target

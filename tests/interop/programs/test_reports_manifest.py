@@ -31,9 +31,9 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]
 
-CREATE, ADMIN, SCALE_UP, SCALE_DOWN, REPLACE, RESTORE = (
+CREATE, NEW_SECRET, ADMIN, SCALE_UP, SCALE_DOWN, REPLACE, RESTORE = (
     block(DEPLOYMENT, marker, "sh")
-    for marker in ("generic", "admin()", "reports --replicas=5", "retire", "--wait=false", "PAUSED")
+    for marker in ("apply", "restart", "admin()", "replicas=5", "retire", "reports-1", "PAUSED")
 )
 FIRST, LATER = [f"reports-{n}" for n in range(3)], [f"reports-{n}" for n in range(3, 6)]
 
@@ -150,6 +150,16 @@ def start(deployment):
     deployment.check(FIRST)
 
 
+def add_a_key(deployment):
+    old = {pod.uid for pod in deployment.node.pods}
+    deployment.shell(f"echo ,{'5a' * 32} >>secrets/key\n{NEW_SECRET}")
+
+    assert not old & {pod.uid for pod in deployment.node.pods}
+    deployment.shell(
+        "kubectl exec reports-0 -- sh -c 'cat $CREDENTIALS_DIRECTORY/key' | cmp - secrets/key"
+    )
+
+
 def scale_to_six_with_late_routes(deployment):
     node = deployment.node
     node.apart.update(LATER)
@@ -170,6 +180,7 @@ def restore(deployment):
         pass
     later, deployment.acknowledged = deployment.acknowledged - saved, saved
 
+    deployment.shell(RESTORE.replace("restore backup", "! restore missing"))
     deployment.shell(RESTORE)
 
     assert not later & deployment.check(FIRST)
@@ -180,7 +191,7 @@ def test_the_life_of_a_statefulset(deployment, tmp_path):
     start(deployment)
 
     with deployment.under_writes():
-        deployment.deploy("reports:2", deployment.folder)
+        add_a_key(deployment)
         scale_to_six_with_late_routes(deployment)
         deployment.shell(re.sub(r"(\S*reports-)4", r"\g<1>5 \g<0>", SCALE_DOWN))
         deployment.check(FIRST)

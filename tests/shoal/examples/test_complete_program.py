@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import sys
 import time
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -205,7 +206,13 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
 
 @pytest.mark.parametrize(
     "error",
-    [shoal.NotRunning("removed"), ConnectionRefusedError(), ExceptionGroup("", [KeyError()])],
+    [
+        shoal.NotRunning("removed"),
+        ConnectionRefusedError(),
+        ExceptionGroup("", [KeyError()]),
+        SystemExit(1),
+        asyncio.CancelledError(),
+    ],
     ids=repr,
 )
 def test_the_work_continues_after_a_removal_or_a_failed_job(error, caplog):
@@ -222,6 +229,19 @@ def test_the_work_continues_after_a_removal_or_a_failed_job(error, caplog):
     first, second = attempts
     assert second - first > 0.9
     assert ("Traceback" in caplog.text) != isinstance(error, shoal.ShoalError)
+
+
+def test_the_work_ends_if_its_own_task_is_cancelled():
+    @asynccontextmanager
+    async def lock(name, ttl):
+        stopping.set()
+        asyncio.current_task().cancel()
+        yield SimpleNamespace(fencing=1)
+
+    exec(block(GUIDE, "asyncio.run("), guide := {"__name__": "server"})
+    stopping = asyncio.Event()
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(guide["work"](SimpleNamespace(lock=lock), stopping))
 
 
 def test_servers_behind_nat_advertise_their_addresses_and_use_their_directories(tmp_path):

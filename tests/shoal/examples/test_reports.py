@@ -4,8 +4,10 @@
 """
 
 import ast
+import asyncio
 import json
 import re
+import runpy
 import shlex
 import shutil
 import signal
@@ -13,6 +15,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -146,6 +149,42 @@ def count_a_visit_and_stop(folder, addresses, processes):
 
 def succeeds(script):
     return subprocess.run(["sh", "-c", script], env=ENVIRONMENT, check=False).returncode == 0
+
+
+@in_processes
+@pytest.mark.parametrize(("role", "other"), [("server", "client"), ("client", "server")])
+def test_each_step_of_a_renewal_keeps_the_clients_served(role, other, tmp_path, monkeypatch):
+    aiohttp = pytest.importorskip("aiohttp")
+    folder, host = copy_folder(tmp_path / "reports"), f"{free_network()}.1"
+    for side in role, other:
+        shutil.copytree(folder / "secrets", tmp_path / side)
+    create = block("operations/security.md", "role=server", "sh").replace("=server", f"={role}")
+    subprocess.run(["sh", "-ec", create], cwd=tmp_path, check=True, capture_output=True)
+
+    def load(module, side):
+        monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path / side))
+        return runpy.run_path(str(folder / module))
+
+    async def call():
+        echo = SimpleNamespace(execute=lambda data: asyncio.sleep(0, data))
+        async with (
+            load("routes.py", "server")["serve_clients"](echo, host, 7103),
+            load("client.py", "client")["open_session"]() as http,
+            http.post(f"https://{host}:7103/execute", data=b"served") as response,
+        ):
+            return await response.read()
+
+    def after(step):
+        subprocess.run(["sh", "-ec", step], cwd=tmp_path, check=True)
+        return asyncio.run(call())
+
+    assert after(f"cat {role}.crt >>{other}/{role}.crt") == b"served"
+    assert after(f"cp {role}.crt {role}.key {role}") == b"served"
+    assert after(f"cp {role}.crt {other}") == b"served"
+    with pytest.raises(aiohttp.ClientError):
+        after(f"cp reports/secrets/{role}.* {role}")
+    with pytest.raises(FileNotFoundError, match=f"{role}.crt"):
+        after(f"rm {other}/{role}.crt")
 
 
 @in_processes
