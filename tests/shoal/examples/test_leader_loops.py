@@ -2,10 +2,10 @@
 
 import asyncio
 import logging
-import runpy
 import threading
 import time
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from importlib.util import module_from_spec, spec_from_file_location
 from textwrap import indent
 from types import SimpleNamespace
 
@@ -60,7 +60,9 @@ def load(run, example, function):
     if example is None:
         return None
     pytest.importorskip(run.__name__)
-    return runpy.run_path(str(next((ROOT / "examples").rglob(f"{example}.py"))))[function]
+    spec = spec_from_file_location(example, next((ROOT / "examples").rglob(f"{example}.py")))
+    spec.loader.exec_module(module := module_from_spec(spec))
+    return getattr(module, function)
 
 
 @pytest.mark.parametrize(
