@@ -7,7 +7,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends curl \
 COPY requirements.txt shoal-*.whl /app/
 RUN pip install --no-cache-dir --requirement /app/requirements.txt /app/shoal-*.whl
 # Also copy your job's packages and data files, but not `secrets/`.
-COPY --chmod=644 *.py /app/
+COPY *.py /app/
+RUN chmod -R a+rX /app
 USER 1000
 WORKDIR /data
 VOLUME /data
