@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,6 +13,7 @@ from memberlist.callbacks import check_plain
 from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
+from shoal.net.sockets import set_backlog
 
 #: The request timeout in seconds, and the maximum request size in bytes.
 _TIMEOUT: Final = 10.0
@@ -95,9 +95,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
         answer, host, port, limit=_REQUEST_MAX, backlog=_ACCEPT_BATCH
     )
     for listener in server.sockets:
-        borrowed = socket.socket(fileno=listener.fileno())
-        borrowed.listen(_BACKLOG)
-        borrowed.detach()
+        set_backlog(listener.fileno(), _BACKLOG)
     return server
 
 

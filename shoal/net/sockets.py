@@ -52,6 +52,15 @@ def tcp_listener(
     )
 
 
+def set_backlog(descriptor: int, backlog: int) -> None:
+    """Change the backlog of a listener that an event loop owns."""
+    borrowed = socket.socket(fileno=descriptor)
+    try:
+        borrowed.listen(backlog)
+    finally:
+        borrowed.detach()
+
+
 def tcp_connection(address: tuple[str, int], timeout: float) -> socket.socket:
     """Open a blocking TCP connection.
 
