@@ -50,7 +50,7 @@ def test_a_server_keeps_its_timer_if_the_loop_runs_again_after_an_exit():
     exits, has_sent = [SystemExit()], asyncio.Event()
     config = Config(election_timeout=0.002, heartbeat_interval=0.0005)
     server = alone(send=send, initial=NAMES, config=config)
-    server._supervise = lambda _: idle()  # Its periodic work would also set the timer.
+    server._supervise = lambda *_, **__: idle()  # Its periodic work would also set the timer.
     with asyncio.Runner() as runner:
         task = runner.get_loop().create_task(run(server, has_sent.wait))
         with pytest.raises(SystemExit):
