@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import select
 import socket
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from unittest.mock import AsyncMock, Mock
@@ -96,19 +97,22 @@ async def scrape(peer):
     return await asyncio.wait_for(loop.sock_recv(peer, 12), 30)
 
 
-def test_the_metrics_port_logs_little_while_no_descriptor_is_free():
+@on_both_loops
+def test_the_metrics_port_logs_little_while_no_descriptor_is_free(run):
     async def main():
-        errors = asyncio.Queue()
-        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.put_nowait(error))
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
         async with await serve(str, "127.0.0.1", 0) as server:
-            with socket.socket() as peer:
-                with no_descriptors():
-                    peer.connect(server.sockets[0].getsockname())
-                    await errors.get()
-                    assert errors.qsize() < 5
+            address = server.sockets[0].getsockname()
+            with socket.socket() as peer, no_descriptors():
+                peer.connect(address)
+                # asyncio reports that it cannot accept the connection. uvloop closes it instead.
+                await until(lambda: errors or select.select([peer], [], [], 0)[0])
+                assert len(errors) < 5
+            with socket.create_connection(address) as peer:
                 assert await scrape(peer) == b"HTTP/1.1 200"
 
-    asyncio.run(main())
+    errors = []
+    run(main())
 
 
 @on_both_loops
