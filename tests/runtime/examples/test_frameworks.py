@@ -4,11 +4,11 @@ import asyncio
 import json
 import os
 import re
-import runpy
 import signal
 import subprocess
 import sys
 from contextlib import suppress
+from importlib.util import module_from_spec, spec_from_file_location
 from itertools import groupby
 from unittest.mock import AsyncMock, Mock
 
@@ -137,8 +137,9 @@ def test_a_scheduler_pauses_and_campaigns_again_after_any_error(
         fail()
 
     monkeypatch.chdir(tmp_path)
-    main = runpy.run_path(str(ROOT / "examples" / "runtime" / example))["main"]
-    names, is_async, handlers = main.__globals__, example != "celery_beat.py", []
+    spec = spec_from_file_location("scheduler", ROOT / "examples" / "runtime" / example)
+    spec.loader.exec_module(module := module_from_spec(spec))
+    main, names, is_async, handlers = module.main, vars(module), example != "celery_beat.py", []
     errors = [
         shoal.NoAnswer("an outage", sent=False),
         shoal.NotRunning("a full disk"),
