@@ -238,6 +238,10 @@ def test_a_restore_with_the_same_names_cannot_outvote_the_original(tmp_path, cap
 
 
 def test_every_server_reports_a_restore_that_has_another_servers_name(tmp_path, capsys):
+    async def is_healthy(server):
+        capsys.readouterr()
+        return await store(server, "status") == 0
+
     async def story():
         async with AsyncExitStack() as stack:
             servers = await cluster(stack, tmp_path, 2)
@@ -246,8 +250,7 @@ def test_every_server_reports_a_restore_that_has_another_servers_name(tmp_path, 
             await stack.enter_async_context(node("n1", tmp_path / "test", join=map(where, servers)))
 
             await until(lambda: all("foreign_servers 1" in it.metrics() for it in servers))
-            capsys.readouterr()
-            assert await store(servers[1], "status") == 0
+            await until(lambda: is_healthy(servers[1]))  # A pause can cause an election.
             assert "a later recovery" in capsys.readouterr().out
 
     play(story)
