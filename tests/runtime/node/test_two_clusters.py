@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 from contextlib import AsyncExitStack
+from functools import partial
 from itertools import count
 
 import pytest
@@ -151,7 +152,7 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(
             if finished == "before the move":
                 finish.set()
             await start(node("n1", tmp_path / "new", bind=at, store_port=port))
-            assert await is_recovered(app)
+            await until(partial(has_moved, app))
             finish.set()
             with pytest.raises(shoal.LockLost):
                 await worker
@@ -177,7 +178,7 @@ def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, start_
             new = await start(node("n1", tmp_path / "new", bind=at, store_port=port))
             began = asyncio.get_running_loop().time()
 
-            assert await is_recovered(app)
+            await until(partial(has_moved, app))
             async with new.lock("released", timeout=30), new.lock("held", timeout=30):
                 assert asyncio.get_running_loop().time() - began > 4
                 assert not held.is_held
@@ -271,7 +272,8 @@ def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
             await old.close()
             await start(node("other", tmp_path, bind=at))
 
-            assert [await is_recovered(each) for each in clients] == [True, True]
+            for each in clients:
+                await until(partial(has_moved, each))
 
     play(story)
 
@@ -337,7 +339,7 @@ def test_a_running_client_finds_a_recovery_at_a_known_address(tmp_path, kind, mo
             await old.close()
             assert main(["store", "recover", "--accept-data-loss", str(tmp_path / "n1")]) == 0
             async with node("n1", tmp_path, bind=at):
-                assert await is_recovered(app)
+                await until(partial(has_moved, app))
 
     play(story)
 
