@@ -4,11 +4,11 @@ import asyncio
 import json
 import shutil
 from contextlib import AsyncExitStack
-from functools import partial
 from itertools import count
 
 import pytest
 
+import raft
 import serfevents
 import shoal
 from shoal.command.main import main
@@ -40,6 +40,14 @@ async def has_moved(each):
         return await is_recovered(each)
     except shoal.OutcomeUnknown:  # the write was in flight during the move
         return False
+
+
+async def follows(each):
+    """Only the first write can be in flight during the move."""
+    try:
+        return await is_recovered(each)
+    except shoal.OutcomeUnknown:
+        return await is_recovered(each)
 
 
 async def restore(server, path, name):
@@ -152,7 +160,7 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(
             if finished == "before the move":
                 finish.set()
             await start(node("n1", tmp_path / "new", bind=at, store_port=port))
-            await until(partial(has_moved, app))
+            assert await follows(app)
             finish.set()
             with pytest.raises(shoal.LockLost):
                 await worker
@@ -178,7 +186,7 @@ def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, start_
             new = await start(node("n1", tmp_path / "new", bind=at, store_port=port))
             began = asyncio.get_running_loop().time()
 
-            await until(partial(has_moved, app))
+            assert await follows(app)
             async with new.lock("released", timeout=30), new.lock("held", timeout=30):
                 assert asyncio.get_running_loop().time() - began > 4
                 assert not held.is_held
@@ -239,19 +247,18 @@ def test_a_restore_with_the_same_names_cannot_outvote_the_original(tmp_path, cap
 
 
 def test_every_server_reports_a_restore_that_has_another_servers_name(tmp_path, capsys):
-    async def is_healthy(server):
-        capsys.readouterr()
-        return await store(server, "status") == 0
-
     async def story():
         async with AsyncExitStack() as stack:
-            servers = await cluster(stack, tmp_path, 2)
+            # With the usual short timeout, a pause of this process would cause an election.
+            patient = raft.Config(election_timeout=3, heartbeat_interval=0.05)
+            servers = await cluster(stack, tmp_path, 2, consensus=patient)
             (tmp_path / "test").mkdir()
             await restore(servers[0], tmp_path / "test", "n1")
             await stack.enter_async_context(node("n1", tmp_path / "test", join=map(where, servers)))
 
             await until(lambda: all("foreign_servers 1" in it.metrics() for it in servers))
-            await until(lambda: is_healthy(servers[1]))  # A pause can cause an election.
+            capsys.readouterr()
+            assert await store(servers[1], "status") == 0
             assert "a later recovery" in capsys.readouterr().out
 
     play(story)
@@ -272,8 +279,7 @@ def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
             await old.close()
             await start(node("other", tmp_path, bind=at))
 
-            for each in clients:
-                await until(partial(has_moved, each))
+            assert [await follows(each) for each in clients] == [True, True]
 
     play(story)
 
@@ -339,7 +345,7 @@ def test_a_running_client_finds_a_recovery_at_a_known_address(tmp_path, kind, mo
             await old.close()
             assert main(["store", "recover", "--accept-data-loss", str(tmp_path / "n1")]) == 0
             async with node("n1", tmp_path, bind=at):
-                await until(partial(has_moved, app))
+                assert await follows(app)
 
     play(story)
 
