@@ -103,11 +103,15 @@ def test_the_metrics_port_logs_little_while_no_descriptor_is_free(run):
         asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
         async with await serve(str, "127.0.0.1", 0) as server:
             address = server.sockets[0].getsockname()
-            with socket.socket() as peer, no_descriptors():
-                peer.connect(address)
-                # asyncio reports that it cannot accept the connection. uvloop closes it instead.
-                await until(lambda: errors or select.select([peer], [], [], 0)[0])
-                assert len(errors) < 5
+            with socket.socket() as peer:
+                with no_descriptors():
+                    peer.connect(address)
+                    await until(lambda: errors or select.select([peer], [], [], 0)[0])
+                    assert len(errors) < 5
+                if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
+                    assert await scrape(peer) == b"HTTP/1.1 200"
+                else:  # uvloop closes a connection that it cannot accept.
+                    await assert_closed(peer)
             with socket.create_connection(address) as peer:
                 assert await scrape(peer) == b"HTTP/1.1 200"
 
