@@ -44,10 +44,7 @@ In this example, member `b` joins member `a` on a simulated network:
 from __future__ import annotations
 
 from importlib import import_module as _import
-from sys import modules as _modules
 from typing import TYPE_CHECKING
-
-from memberlist.wire import codec, dialect, lzw, messages, packet, security, streams
 
 if TYPE_CHECKING:
     from memberlist.config import Config
@@ -172,12 +169,6 @@ __all__ = [
     "UserStateReceived",
     "parse_address",
 ]
-
-# The modules of `memberlist.wire` can also be imported directly, as in `memberlist.codec`.
-_modules.update(
-    (f"memberlist.{module.__name__.rpartition('.')[2]}", module)
-    for module in (codec, dialect, lzw, messages, packet, security, streams)
-)
 
 # Names are imported on first use, so that importing one module does not load all modules.
 _HOMES = {

@@ -75,7 +75,7 @@ if TYPE_CHECKING:
         UnsupportedVersion,
     )
     from serfevents.expressions.tag_expressions import TagExpression, compile_expression
-    from serfevents.members import Member, Status, is_valid_name
+    from serfevents.members import Member, is_valid_name
     from serfevents.outputs import (
         Broadcast,
         Change,
@@ -111,6 +111,7 @@ if TYPE_CHECKING:
     from serfevents.records import Address, Recovered
     from serfevents.serfevents import SerfEvents
     from serfevents.stats import Stats
+    from serfevents.status import Status
     from serfevents.tags import decode_tags, encode_tags
 
 __all__ = [

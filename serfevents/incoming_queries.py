@@ -24,11 +24,12 @@ from serfevents.direct import DirectBuffer
 from serfevents.errors import DecodeError, InvalidExpression, PayloadTooLarge, UnknownQuery
 from serfevents.filters import compile_filters
 from serfevents.member_table import Entry, MemberTable
-from serfevents.members import ALIVE, NAME_SIZE_MAX
+from serfevents.members import NAME_SIZE_MAX
 from serfevents.outputs import Kind, QueryReceived
 from serfevents.queries import INTERNAL_PREFIX, PING, Queries
 from serfevents.records import Address
 from serfevents.stats import count_name
+from serfevents.status import ALIVE
 from serfevents.wire.codec import (
     decode_query,
     decode_query_response,

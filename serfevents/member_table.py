@@ -11,8 +11,9 @@ from functools import cache, lru_cache
 from random import Random
 from typing import Any, Final
 
-from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, Member, Status
+from serfevents.members import Member
 from serfevents.records import Address
+from serfevents.status import ALIVE, FAILED, LEAVING, LEFT, Status
 from serfevents.tags import decode_tags
 from serfevents.timers import Timer
 

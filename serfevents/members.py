@@ -19,22 +19,7 @@ from attrs import field, frozen
 
 from serfevents.errors import DecodeError
 from serfevents.records import Address
-from serfevents.status import ALIVE, FAILED, LEAVING, LEFT, NONE, Status
-
-__all__ = [
-    "ALIVE",
-    "FAILED",
-    "LEAVING",
-    "LEFT",
-    "NAME_SIZE_MAX",
-    "NONE",
-    "VALID_NAME_SIZE_MAX",
-    "Member",
-    "Status",
-    "is_valid_name",
-    "pack_ip",
-    "unpack_ip",
-]
+from serfevents.status import Status
 
 #: The maximum length, in characters, of a member name that is accepted from peers. Serf's own names
 #: have at most 128 bytes.

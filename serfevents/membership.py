@@ -43,9 +43,10 @@ from serfevents.member_table import (
     MemberTable,
     is_active,
 )
-from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, NAME_SIZE_MAX, Member
+from serfevents.members import NAME_SIZE_MAX, Member
 from serfevents.outputs import Change, Kind, MembersChanged, Reconnect
 from serfevents.records import Address, Alive, NotAlive, Recovered
+from serfevents.status import ALIVE, FAILED, LEAVING, LEFT
 from serfevents.wire.codec import decode_join, decode_leave, encode_join, encode_leave
 from serfevents.wire.messages import JoinIntent, LeaveIntent, PushPull
 

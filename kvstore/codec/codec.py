@@ -26,7 +26,6 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
-from kvstore import refusals
 from kvstore.applying.mistakes import check_actor, check_types, time_error
 from kvstore.codec.command_forms import COMMAND_FORMS, COMMANDS
 from kvstore.codec.packing import number_or_type, pack, unpack, unpack_head
@@ -35,11 +34,11 @@ from kvstore.codec.wire import Form
 from kvstore.commands import Command, Unknown
 from kvstore.config import TIME_MAX
 from kvstore.errors import DecodeError
+from kvstore.refusals import UNREADABLE
 from kvstore.results import Result
 
 VERSION: Final = 1
 
-UNREADABLE: Final = refusals.UNREADABLE
 #: Largest message that is decoded by default, in bytes.
 MESSAGE_SIZE_MAX: Final = 1 << 26
 

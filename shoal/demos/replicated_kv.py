@@ -25,11 +25,13 @@ import raft
 import shoal
 from kvstore import Check, Put
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, Write, check, picture
+from memberlist import Address
 from shoal import timeouts
-from shoal.compat.store_client import status
 from shoal.net.addresses import format_address
 from shoal.net.sockets import tcp_socket
+from shoal.node.client.connection import ClientConnection
 from shoal.node.embedded import EmbeddedNode
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import Answer, Done
 from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address
 
@@ -105,6 +107,20 @@ async def serve(options: argparse.Namespace) -> None:
                 await asyncio.wait_for(over.wait(), 0.1)
     finally:
         await server.core.close()
+
+
+async def status(address: Address) -> dict[str, Any] | None:
+    """Return a server's report, or None if it does not respond within a second."""
+    channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
+    try:
+        async with timeouts.timeout(1.0):
+            channel.open()
+            answer = await channel.request(RequestKind.RELAY, b"status")
+    except OSError:  # includes `ConnectionError` and `TimeoutError`
+        return None
+    finally:
+        channel.close()
+    return msgpack.unpackb(answer.result) if isinstance(answer, Done) else None
 
 
 def _wait_for_parent(loop: asyncio.AbstractEventLoop, over: asyncio.Event) -> None:

@@ -43,7 +43,6 @@ from shoal.member.log_messages import MemberLogger
 from shoal.member.metrics import member_metrics
 from shoal.member.options import (
     Profile,
-    check_count,
     check_limits,
     check_name,
     check_nodes,
@@ -62,7 +61,7 @@ from shoal.member.streams import Events, QueryResponses, StateEvents, Stream
 from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
-from shoal.parsing.arguments import Keys, read_keys
+from shoal.parsing.arguments import Keys, check_count, read_keys
 from shoal.serf.agent import SerfAgent
 from shoal.serf.files import FileError
 from shoal.serf.running import Running

@@ -15,8 +15,6 @@ import serfevents
 from memberlist import Address, parse_address
 from serfevents.queries import NO_FILTER
 from shoal.member.seeds import DEFAULT_PORT
-from shoal.parsing.arguments import check_count as check_count  # noqa: PLC0414
-from shoal.parsing.arguments import check_request_timeout as check_request_timeout  # noqa: PLC0414
 from shoal.serf.settings import PROFILES
 
 #: Maximum size of a member's name in bytes, as in the `memberlist` package.

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from serfevents import Member as Peer
 from shoal.engine.public import PublicObject
-from shoal.member.options import check_count
+from shoal.parsing.arguments import check_count
 
 #: The number of points per member on the ring. With 256 points, a member's share of the hashed keys
 #: deviates from the mean by about 6%. All processes must agree on this number and on the hash

@@ -12,8 +12,9 @@ from shoal import timeouts
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, again
-from shoal.member.options import check_count, check_timeout
+from shoal.member.options import check_timeout
 from shoal.member.streams import REFUSAL_PAUSE
+from shoal.parsing.arguments import check_count
 
 _T = TypeVar("_T")
 

@@ -23,7 +23,7 @@ from shoal.engine.mailbox import Mailbox, own_mailbox
 from shoal.engine.public import add_aliases, arguments_of, renamed_argument
 from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
-from shoal.member.options import Profile, check_request_timeout, warn_of_unused_key
+from shoal.member.options import Profile, warn_of_unused_key
 from shoal.member.seeds import Seeds
 from shoal.net.certificates import Files
 from shoal.node.application import NodeApplication
@@ -42,7 +42,7 @@ from shoal.node.state.replica import Replica
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
-from shoal.parsing.arguments import Keys
+from shoal.parsing.arguments import Keys, check_request_timeout
 
 if TYPE_CHECKING:
     from shoal.node.objects.handle import Replicated

@@ -29,7 +29,8 @@ from shoal.node.server.log_writer import InlineLogWriter, LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.server.store_directory import open_store
 from shoal.node.state.replica import CannotRestore, Replica
-from shoal.storage.log_directory import DirectoryInUse, LogDirectory
+from shoal.storage.directory_lock import DirectoryInUse
+from shoal.storage.log_directory import LogDirectory
 
 #: The errors of `bind` that concern the port rather than the host address.
 _PORT_ERRORS: Final = {errno.EADDRINUSE, errno.EACCES}

@@ -35,15 +35,7 @@ from shoal.platforms import (
     with_descriptor,
     write_at,
 )
-from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
-
-__all__ = [
-    "ROOM_BYTES",
-    "SYNCS_BEFORE_ROOM",
-    "Directory",
-    "DirectoryInUse",
-    "LogDirectory",
-]
+from shoal.storage.directory_lock import DirectoryLock
 
 #: The number of syncs of a file after which space in the file is preallocated with zeros. Later
 #: writes overwrite the zeros, so a sync need not persist a new file size or new blocks, which would

@@ -18,8 +18,8 @@ from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
-from raft.statemachine.replicated.state import CannotApply
-from shoal.node.state.replica import Replica, request_entry
+from raft.statemachine.replicated.state import CannotApply, request_entry
+from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import (

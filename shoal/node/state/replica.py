@@ -51,13 +51,11 @@ from raft.statemachine.replicated.state import (
     read_control,
     read_header,
 )
-from raft.statemachine.replicated.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
 from shoal.node.state.read_gate import ReadGate
-from shoal.node.state.versions import COMPLETE, upgraded
-from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
+from shoal.node.state.versions import COMPLETE, VERSIONS, upgraded
 from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
@@ -120,6 +118,7 @@ class Replica(SessionState):
             run before the next entry. Their result, unless None, is the entry's real response.
 
     >>> from raft.sessions import Register, encode_request
+    >>> from raft.statemachine.replicated.state import request_entry
     >>> replica = Replica()
     >>> replica.apply(1, request_entry(encode_request(Register()), 0))
     Opened(session=1)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from kvstore.codec.codec import UNREADABLE, VERSION, decode_result, encode_result
+from kvstore.codec.codec import VERSION, decode_result, encode_result
 from kvstore.codec.levels import GATE
 from kvstore.codec.packing import unpack_head
 from kvstore.codec.result_forms import FIRST_REFUSAL, RESULTS
 from kvstore.commands import Command
 from kvstore.errors import DecodeError
-from kvstore.refusals import Malformed, Refusal, TxnFailed, Unsupported
+from kvstore.refusals import UNREADABLE, Malformed, Refusal, TxnFailed, Unsupported
 from kvstore.results import Result
 from shoal.coordination.errors import OutcomeUnknown, StoreRefused
 from shoal.node.state.versions import INITIAL, VERSIONS

@@ -12,7 +12,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.codec.codec import (
-    UNREADABLE,
     VERSION,
     decode_command,
     decode_result,
@@ -24,7 +23,7 @@ from kvstore.codec.packing import ARRAY_LENGTH_MAX
 from kvstore.codec.wire import DEPTH_MAX
 from kvstore.commands import KEEP, Check, Command, Compact, Get, Noop, Put, Touch, Txn, Unknown
 from kvstore.errors import DecodeError
-from kvstore.refusals import NotFound
+from kvstore.refusals import UNREADABLE, NotFound
 from kvstore.results import Ok, PutOk, RangeOk, Result, TxnOk
 from tests.kvstore.messages import COMMANDS, PLAIN, RESULTS, any_command, any_result
 

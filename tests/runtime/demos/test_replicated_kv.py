@@ -1,4 +1,4 @@
-"""The replicated store in processes that are killed, and its legacy client."""
+"""The replicated store in processes that are killed."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from typing import TypeVar
 import pytest
 import replicated_kv
 
-from kvstore.commands import Get, Put, Range
+from kvstore.commands import Put, Range
 from kvstore.results import PutOk, RangeOk
 from kvstore.testing import Read, Recorder, Write
 from memberlist import Address
-from shoal.compat.store_client import Client, OutcomeUnknown, RequestRefused
+from shoal import NoAnswer, Node, OutcomeUnknown
 from shoal.demos.replicated_kv import Process, judge
 from shoal.process.arguments import parse_peers
 from tests.support.ports import free_address
@@ -97,15 +97,14 @@ class Served:
             self.process.communicate(timeout=300)
             self.process = None
 
-    def use(self, work: Callable[[Client], Awaitable[T]], patience: float = 60.0) -> T:
+    def use(self, work: Callable[[Node], Awaitable[T]], patience: float = 60.0) -> T:
         """Let a client do something."""
 
         async def use() -> T:
-            client = Client("test", {"n1": self.address}, patience=patience)
-            try:
+            join = "{}:{}".format(*self.address)
+            options = {"bind": "127.0.0.1:0", "profile": "local", "timeout": patience}
+            async with Node("test", join=[join], **options) as client:
                 return await work(client)
-            finally:
-                await client.close()
 
         return asyncio.run(use())
 
@@ -121,8 +120,8 @@ def served(tmp_path: Path) -> Iterator[Served]:
     found.kill()
 
 
-def putting(count: int) -> Callable[[Client], Awaitable[None]]:
-    async def put(client: Client) -> None:
+def putting(count: int) -> Callable[[Node], Awaitable[None]]:
+    async def put(client: Node) -> None:
         for number in range(count):
             result = await client.execute(Put(f"key/{number}", b"%d" % number))
             assert isinstance(result, PutOk)
@@ -130,8 +129,8 @@ def putting(count: int) -> Callable[[Client], Awaitable[None]]:
     return put
 
 
-async def stored(client: Client) -> dict[str, bytes]:
-    result = await client.query(Range("key/"))
+async def stored(client: Node) -> dict[str, bytes]:
+    result = await client.read(Range("key/"))
     assert isinstance(result, RangeOk)
     return {entry.key: entry.value for entry in result.entries}
 
@@ -191,7 +190,7 @@ def test_a_full_disk_ends_a_server_with_one_clear_line(served, monkeypatch):
     size = segment.stat().st_size
     resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (size, size))
 
-    with pytest.raises(OutcomeUnknown):
+    with pytest.raises((NoAnswer, OutcomeUnknown)):
         served.use(putting(2), patience=1.0)
 
     _, errors = process.communicate(timeout=300)
@@ -221,31 +220,3 @@ def test_the_command_line_rejects_invalid_arguments(
 
 def test_peers_are_read_from_the_command_line() -> None:
     assert parse_peers("a=::1:70,b=host:80") == {"a": ("::1", 70), "b": ("host", 80)}
-
-
-# --- the client of earlier releases ----------------------------------------------------------
-
-
-def test_a_client_reports_the_leader_and_rejected_commands(served: Served) -> None:
-    served.start("--found")
-
-    async def use(client: Client) -> None:
-        for number in range(5):
-            await client.execute(Put(f"key/{number}", bytes(400_000)))
-        status = await client.status("n1")
-        assert status is not None
-        assert (status["role"], status["leader"]) == ("leader", "n1")
-        with pytest.raises(RequestRefused):
-            await client.query(Range("key/"))
-
-    served.use(use)
-
-
-def test_a_client_without_servers_reports_an_unknown_outcome(served: Served) -> None:
-    async def use(client: Client) -> None:
-        with pytest.raises(OutcomeUnknown):
-            await client.query(Get("a"))
-        assert await client.status("n1") is None
-        assert client.repeated >= 1
-
-    served.use(use, patience=0.3)

@@ -16,8 +16,9 @@ from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects.replica import ObjectReplica
-from shoal.node.state.replica import STORE, VERSIONS
+from shoal.node.state.replica import STORE
 from shoal.node.state.steps import StepwiseApplier
+from shoal.node.state.versions import VERSIONS
 from shoal.zookeeper.state.replica import ZookeeperReplica
 from tests.runtime.logs.record import compared, ledger_digest, ledger_replica
 

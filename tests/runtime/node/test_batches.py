@@ -11,6 +11,7 @@ import shoal
 from raft import Entries
 from raft.sessions import OUTSTANDING_MAX, Command, Register, encode_request
 from raft.statemachine.replicated.control import Control
+from raft.statemachine.replicated.state import request_entry
 from shoal.consul.agent import batching as consul
 from shoal.consul.state.calls import Call, encode_call
 from shoal.consul.state.replica import CALL, ConsulReplica
@@ -21,7 +22,7 @@ from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
 from shoal.node.client.store import ShoalBackend
 from shoal.node.state import steps
-from shoal.node.state.replica import Replica, request_entry
+from shoal.node.state.replica import Replica
 from shoal.node.wire.batches import BYTES_MAX, Batching, commands_in, decode_batch, encode_batch
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Gone, Refused, Retry

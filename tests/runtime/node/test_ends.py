@@ -19,7 +19,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Range
 from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.peers import Stage
-from serfevents.members import Status
+from serfevents.status import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN
 from shoal.node.client.client import StoreClient

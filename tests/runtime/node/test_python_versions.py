@@ -22,7 +22,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.testing import strategies as kv
 from kvstore.testing.strategies import LogEntry
 from raft.sessions import Register, encode_request
-from shoal.node.state.replica import request_entry
+from raft.statemachine.replicated.state import request_entry
 from tests.support import replica_trace
 from tests.support.log_entries import ENTRIES
 

@@ -18,11 +18,12 @@ from kvstore import Get, Put, Store, Txn, encode_command
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.replicated.control import ACTIVATE, control_entry
+from raft.statemachine.replicated.state import request_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.node.client.call import Call
 from shoal.node.state import snapshots
 from shoal.node.state.limits import HISTORY_BYTES, QUOTA, Limits, quota_of
-from shoal.node.state.replica import STORE, Replica, request_entry
+from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.state.versions import VERSIONS
 from shoal.node.wire.responses import Done, Oversized

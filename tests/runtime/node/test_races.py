@@ -15,7 +15,7 @@ import pytest
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
 from raft.discovery.peers import Stage
-from serfevents.members import Status
+from serfevents.status import Status
 from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.lock import Lock

@@ -19,8 +19,8 @@ from raft.statemachine.replicated.control import (
     control_entry,
     is_from_later_release,
 )
-from raft.statemachine.replicated.state import CannotApply
-from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry
+from raft.statemachine.replicated.state import CannotApply, request_entry
+from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
 from shoal.node.wire.messages import encode_reply
 from shoal.node.wire.responses import Done, Oversized, Refused
 from tests.support.log_entries import (

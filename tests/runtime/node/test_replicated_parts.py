@@ -32,17 +32,12 @@ from raft import (
 )
 from raft.outputs import Cause, RoleChanged
 from raft.sessions import Close, Command, Register, encode_request
-from raft.statemachine.replicated.state import CannotApply
+from raft.statemachine.replicated.state import CannotApply, request_entry
 from raft.wal.recovered import SnapshotMissing
 from raft.wal.recovery import WalCorrupted
 from shoal.node.server.log_messages import narrate
 from shoal.node.state.expiry import TICK_INTERVAL
-from shoal.node.state.replica import (
-    ANSWER_BYTES_MAX,
-    CannotRestore,
-    Replica,
-    request_entry,
-)
+from shoal.node.state.replica import ANSWER_BYTES_MAX, CannotRestore, Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import (
     Answered,
@@ -52,7 +47,8 @@ from shoal.node.wire.responses import (
     Refused,
     Retry,
 )
-from shoal.storage.log_directory import DirectoryInUse, LogDirectory
+from shoal.storage.directory_lock import DirectoryInUse
+from shoal.storage.log_directory import LogDirectory
 from tests.support.log_entries import upkeep_entry
 from tests.support.single_server import ONE, Alone
 

@@ -7,8 +7,9 @@ import pytest
 
 import shoal
 from shoal import platforms
-from shoal.disk import ROOM_BYTES, Directory, LogDirectory
+from shoal.disk import Directory, LogDirectory
 from shoal.storage import log_directory
+from shoal.storage.log_directory import ROOM_BYTES
 
 
 @pytest.mark.parametrize(
