@@ -340,10 +340,6 @@ class ReadFailure(Enum):
     """Why a read failed; the read can be retried."""
 
     NO_LEADER = "no leader is known"
-    LEADER_CHANGED = "the leader changed meanwhile"
-    """Unused, because a read is resent when the leader changes. Kept for compatibility."""
-    REFUSED = "the asked leader could not tell"
-    """Unused, because `Raft` retries a read that the leader rejects. Kept for compatibility."""
     EXPIRED = "no quorum answered in time"
     """No quorum confirmed the read in time, or this server did not reach the read index."""
 

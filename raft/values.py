@@ -12,26 +12,20 @@ import attrs
 
 
 class Value:
-    """An unhashable value whose `==` and `repr` use the fields listed in `__match_args__`.
-
-    Attributes:
-        fields: An alias of `__match_args__`. All message classes have this attribute.
-    """
+    """An unhashable value whose `==` and `repr` use the fields listed in `__match_args__`."""
 
     __slots__ = ()
     __match_args__: ClassVar[tuple[str, ...]] = ()
-    fields: ClassVar[tuple[str, ...]] = ()
 
     __attrs_attrs__: ClassVar[tuple[Any, ...]] = ()
 
     def __init_subclass__(cls) -> None:
-        cls.fields = cls.__match_args__
         # For `attrs.evolve`, `asdict` and the like.
-        cls.__attrs_attrs__ = attrs.fields(attrs.make_class(cls.__name__, cls.fields))
+        cls.__attrs_attrs__ = attrs.fields(attrs.make_class(cls.__name__, cls.__match_args__))
 
     def __reduce__(self) -> tuple[type[Value], tuple[Any, ...]]:
         # Copying and pickling must call the constructor, because compiled classes require it.
-        arguments = [getattr(self, name) for name in self.fields]
+        arguments = [getattr(self, name) for name in self.__match_args__]
         if cluster_id := getattr(self, "cluster_id", ""):
             arguments += (cluster_id, getattr(self, "origin", 0))
         return type(self), tuple(arguments)
@@ -39,10 +33,10 @@ class Value:
     def __eq__(self, other: object) -> bool:
         if type(other) is not type(self):
             return NotImplemented
-        return all(getattr(self, name) == getattr(other, name) for name in self.fields)
+        return all(getattr(self, name) == getattr(other, name) for name in self.__match_args__)
 
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:
-        shown = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.fields)
+        shown = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__match_args__)
         return f"{type(self).__name__}({shown})"

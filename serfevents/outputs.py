@@ -65,13 +65,7 @@ class Broadcast:
         """The `to_all` to pass to `Memberlist.broadcast`: true for own user events and queries."""
         return not self.is_forwarded and self.kind is not Kind.INTENT
 
-    @property
-    def priority(self) -> int:
-        """Serf's order: 0 for user events, 1 for queries, and 2 for intents. Prefer `rank`."""
-        return _PRIORITIES[self.kind]
 
-
-_PRIORITIES = {Kind.EVENT: 0, Kind.QUERY: 1, Kind.INTENT: 2}
 _FORWARDED_RANKS = {Kind.INTENT: 0, Kind.EVENT: 1, Kind.QUERY: 3}
 _OWN_RANKS = {Kind.EVENT: 2, Kind.QUERY: 4, Kind.INTENT: 5}
 

@@ -120,7 +120,7 @@ def test_the_api_reference_has_every_public_name(tmp_path):
     page = re.sub(r"<[^>]*>|\s", "", (tmp_path / "site/api/recipes.html").read_text("utf-8"))
     assert "shoal.Lock" in page
     assert "Lock(store" not in page
-    assert "PublicObject" not in page
+    assert "ProcessBound" not in page
     page = (tmp_path / "site/api/raft.statemachine.html").read_text("utf-8")
     server = re.findall(r'id="raft\.statemachine\.InlineStateMachine\.(\w+)"', page)
     assert server[:2] == ["submit", "query"]

@@ -122,25 +122,25 @@ class State:
         state.guarded = guarded
         return state
 
-    # --- changes by single commands; the parameter name `bonds` is kept for compatibility
+    # --- changes by single commands
 
     def update(
-        self, old: Record, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
+        self, old: Record, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
         """Replace the contents of the key whose current record is `old`; return the new record."""
-        new = self.tree.update(self.index, old, value, flags, bonds, cause)
-        if bonds is not old[LOCK_AND_TTL]:
+        new = self.tree.update(self.index, old, value, flags, lock_and_ttl, cause)
+        if lock_and_ttl is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
         elif self.limited:
             self.quotas.count(old[KEY], 0, len(value) - len(old[VALUE]))
         return new
 
     def create(
-        self, key: str, value: bytes, flags: int, bonds: LockAndTtl | None, cause: int
+        self, key: str, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
         """Create a key that does not exist yet, and return its record."""
-        new = self.tree.create(self.index, key, value, flags, bonds, cause)
-        if self.limited or bonds is not None:
+        new = self.tree.create(self.index, key, value, flags, lock_and_ttl, cause)
+        if self.limited or lock_and_ttl is not None:
             self.follow(key, None, new)
         return new
 
@@ -268,11 +268,6 @@ class State:
     def past(self, key: str, revision: int) -> Record | None:
         """Return the record that a key had at `revision`, or None if the key was absent."""
         return self.tree.past(key, revision)
-
-    def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order."""
-        keys = self.past_keys(low, high, revision).between(low, high)
-        return list(filter(None, (self.past(key, revision) for key in keys)))
 
     def past_keys(self, low: str, high: str | None, revision: int) -> OrderedKeys | PastKeys:
         """Return a set that has the keys of `revision` within [`low`, `high`)."""
@@ -416,16 +411,6 @@ class State:
         """
         self.tree.history.forget_excess()
         return self.tree.free_changes(limit)
-
-    # --- aliases kept for compatibility
-
-    settle, tend, refuse = follow, trim_history, over_limit
-
-    def room(
-        self, key: str, old: Record | None, size: int, lock_and_ttl: LockAndTtl | None, /
-    ) -> Refusal | None:
-        """Return a refusal if writing `size` bytes to `key` would exceed a limit."""
-        return self.over_limit([(key, old, size, lock_and_ttl)])
 
 
 def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int]:

@@ -381,13 +381,6 @@ class Queues(Model[tuple[Hashable, ...], QueueInput, Any]):
         """Return False for an enqueue, whose output is ignored, and True for a dequeue."""
         return not isinstance(request, Enqueue)
 
-    def is_pure(self, request: QueueInput, output: Any) -> bool:  # noqa: ARG002 - as in `Model`
-        """Return False, because any request may change the queue.
-
-        Even a dequeue that returns None may have removed a value, because None can be enqueued.
-        """
-        return False
-
     def step(
         self, state: tuple[Hashable, ...], request: QueueInput, output: Any
     ) -> tuple[bool, tuple[Hashable, ...]]:

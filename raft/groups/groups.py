@@ -16,7 +16,7 @@ from raft.codec import DecodeError, decode_batch
 from raft.copying import NoShallowCopy
 from raft.groups.batches import Batches
 from raft.groups.budget import LogBudget
-from raft.groups.changes.bootstrap import Bootstrap, check_generation, marks_omitted_version
+from raft.groups.changes.bootstrap import Bootstrap, check_generation
 from raft.groups.changes.mover import member_on
 from raft.groups.changes.repairs import Repair
 from raft.groups.changes.requests import Move, Request
@@ -229,7 +229,6 @@ class Groups(NoShallowCopy, Generic[M]):
         leader = self._groups[group].raft.leader
         return None if leader is None else host_of(leader)
 
-    @marks_omitted_version
     def create(
         self,
         group: str,
@@ -239,7 +238,7 @@ class Groups(NoShallowCopy, Generic[M]):
         generation: int = 1,
         state: bytes | Iterable[bytes] | None = None,
         first_index: int = 1,
-        version: int = 1,
+        version: int | None = None,
         timeout: float = STALL_TIMEOUT,
         context: Any = None,
     ) -> int:
@@ -266,7 +265,7 @@ class Groups(NoShallowCopy, Generic[M]):
             state: The initial state of a `raft.statemachine` application: an `Applier.backup` or a
                 snapshot of the application, as bytes or chunks. It is read during the call.
             first_index: Log indexes start above this value, and above those of a backup.
-            version: The version of a snapshot. Omitting it gives a `RuntimeWarning` if the
+            version: The version of a snapshot. None means 1, and gives a `RuntimeWarning` if the
                 application supports several.
             timeout: Seconds after which the request fails. The group keeps trying to form. A
                 timeout of 600 is extended while `state` is being copied.

@@ -38,7 +38,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raft.sessions.client import ClientSession, Session, SessionFull
+from raft.sessions.client import ClientSession, SessionFull
 from raft.sessions.requests import (
     OUTSTANDING_MAX,
     Close,
@@ -84,7 +84,6 @@ __all__ = [
     "RequestMalformed",
     "SerialAhead",
     "SerialStale",
-    "Session",
     "SessionClosed",
     "SessionExpired",
     "SessionFull",

@@ -141,6 +141,3 @@ class RunSession(ClientSession):
         for serial in serials:
             del outstanding[serial]
         self._acknowledged = next(iter(outstanding), self._next)
-
-
-Session = ClientSession  # a released name

@@ -18,32 +18,19 @@ from attrs import asdict
 
 from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.settings import Settings
-from shoal.consul.hosting import START_TIMEOUT, Hosted
-from shoal.errors import NotRunning
+from shoal.consul.hosting import Hosted
 from shoal.frontend.hosting import Host
 from shoal.frontend.testing import RunningServer
 
-__all__ = ["PATIENCE", "Server", "running", "server"]
-
-PATIENCE = START_TIMEOUT  # a released name
-
-
-class _Unmanaged:
-    def __init__(self, address: tuple[str, int]) -> None:
-        self.addresses = [address]
-
-    def call(self, operation: str, *arguments: Any) -> None:  # noqa: ARG002
-        raise NotRunning("only a server from `server` or `running` can be controlled")
+__all__ = ["Server", "running", "server"]
 
 
 class Server(RunningServer):
     """A `RunningServer` in this process, as `server` and `running` yield it."""
 
-    __match_args__ = ("host", "port", "agent")
-
-    def __init__(self, host: str, port: int, agent: Agent, *, _host: Host | None = None) -> None:
-        super().__init__(_host or _Unmanaged((host, port)))
-        self._host, self._agent = _host, agent
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self._host = host
 
     @property
     def agent(self) -> Agent:
@@ -51,17 +38,7 @@ class Server(RunningServer):
 
         The agent runs on another thread, so use the HTTP API instead of calling its methods.
         """
-        return self._agent if self._host is None else _first_agent(self._host)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Server) and (other.url, other.agent) == (self.url, self.agent)
-
-    def __hash__(self) -> int:
-        return hash(self.url)
-
-
-def _first_agent(host: Host) -> Agent:
-    return cast("Hosted", host.servers[0]).agent
+        return cast("Hosted", self._host.servers[0]).agent
 
 
 @contextmanager
@@ -79,7 +56,7 @@ def server(*, servers: int = 1, **settings: Any) -> Iterator[Server]:
     """
     with closing(Host()) as host:
         host.open("consul", servers, settings)
-        yield Server(*host.addresses[0], _first_agent(host), _host=host)
+        yield Server(host)
 
 
 @contextmanager

@@ -20,7 +20,7 @@ from shoal.coordination.counter import increment
 from shoal.coordination.key_lock import ExclusiveKeyLock, SharedKeyLock
 from shoal.coordination.kv import KeyValueAPI
 from shoal.coordination.lease import Lease
-from shoal.coordination.lock import Lock, Semaphore, make_lock
+from shoal.coordination.lock import Lock, Semaphore
 from shoal.parsing.arguments import check_count
 
 if TYPE_CHECKING:  # these recipes load on first use
@@ -92,8 +92,7 @@ class CoordinationAPI(KeyValueAPI):
             return ExclusiveKeyLock(store, session, name, value)
 
         ttl, timeout = check_ttl(ttl), check_timeout(timeout)
-        return make_lock(
-            Lock,
+        return Lock(
             Resource(
                 store,
                 "lock",
@@ -104,7 +103,7 @@ class CoordinationAPI(KeyValueAPI):
                 is_exclusive=not shared,
                 # A writer does not wait for the lock delay of dead readers.
                 has_lock_delay=store.has_key_locks and not shared,
-            ),
+            )
         )
 
     def semaphore(
@@ -130,8 +129,7 @@ class CoordinationAPI(KeyValueAPI):
         prefix = store.line_prefix("semaphore", check_name("semaphore", name))
         if check_count("limit", limit, 1) > PERMITS_MAX:
             raise ValueError(f"limit must be at most {PERMITS_MAX}, not {limit}")
-        return make_lock(
-            Semaphore,
+        return Semaphore(
             Resource(
                 store,
                 "semaphore",
@@ -140,7 +138,7 @@ class CoordinationAPI(KeyValueAPI):
                 ttl=check_ttl(ttl),
                 timeout=check_timeout(timeout),
                 is_exclusive=limit == 1,
-            ),
+            )
         )
 
     def election(self, name: str, *, ttl: float = 5.0) -> Election:

@@ -23,7 +23,7 @@ from shoal.coordination.backend import Backend, Position, expect, one_key
 from shoal.coordination.claim import Ticket, TicketLost, is_only_key
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, WatchLost
 from shoal.coordination.lease import Lease
-from shoal.engine.public import PublicObject
+from shoal.engine.fork import ProcessBound
 
 #: The prefix of all barrier keys in a store that supports hidden keys.
 BARRIERS: Final = "\0shoal/barrier/"
@@ -159,7 +159,7 @@ class _Party(Ticket):
         return Txn((Check(self.key),), (Get(gate), leave, Delete(self.key)))
 
 
-class Barrier(PublicObject):
+class Barrier(ProcessBound):
     """A reusable barrier, whose `wait` returns when `parties` callers are waiting.
 
     See `Node.barrier`.

@@ -17,9 +17,9 @@ from shoal.coordination.arguments import check_timeout, check_value
 from shoal.coordination.backend import Backend, Position, expect, under
 from shoal.coordination.claim import RECHECK_MAX, Claim, check_ticket
 from shoal.coordination.errors import NoAnswer, WatchLost
-from shoal.coordination.lock import Lock, make_lock
+from shoal.coordination.lock import Lock
 from shoal.coordination.watch import Feed
-from shoal.engine.public import PublicObject
+from shoal.engine.fork import ProcessBound
 
 
 @frozen
@@ -35,7 +35,7 @@ class Leader:
     fencing: int
 
 
-class Election(PublicObject):
+class Election(ProcessBound):
     """A leader election: see `Node.election`."""
 
     def __init__(self, store: Backend, name: str, ttl: float) -> None:
@@ -60,8 +60,7 @@ class Election(PublicObject):
         """
         store, prefix = self._store, self._prefix
         announced = store.name.encode() if value is None else check_value(value)
-        return make_lock(
-            Lock,
+        return Lock(
             Resource(
                 store,
                 "election",
@@ -70,7 +69,7 @@ class Election(PublicObject):
                 ttl=self._ttl,
                 timeout=check_timeout(timeout),
                 is_exclusive=True,
-            ),
+            )
         )
 
     async def leader(self) -> Leader | None:

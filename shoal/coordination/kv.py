@@ -29,7 +29,6 @@ from kvstore.results import DeleteOk, GetOk, KeysOk, OkT, PutOk, Result, ResultO
 from shoal.coordination.arguments import check_deletion, check_text, check_timeout, check_value
 from shoal.coordination.backend import Backend, expect, one_key, under
 from shoal.coordination.watch import Watch
-from shoal.engine.public import renamed_argument
 from shoal.parsing.durations import milliseconds
 
 LOGGER = logging.getLogger("shoal.node")
@@ -265,7 +264,6 @@ class KeyValueAPI:
         """Return the entries that `selection` matches, and the revision at which they were read."""
         return await self._backend.select(selection, stale=stale)
 
-    @renamed_argument("within", "timeout")
     async def wait(
         self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
     ) -> Result:

@@ -21,8 +21,8 @@ from shoal.coordination.backend import Backend, expect, one_key
 from shoal.coordination.claim import RECHECK_MAX
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, StoreRefused
 from shoal.coordination.lease import RETRY_PAUSE, Lease
+from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.engine.public import PublicObject
 from shoal.errors import Refused
 
 LOGGER = logging.getLogger("shoal.node")
@@ -160,7 +160,7 @@ class _Keeper:
                     await asyncio.wait([self._cleanup])
 
 
-class Registration(PublicObject):
+class Registration(ProcessBound):
     """An async context manager that keeps a key in the store while the `async with` block runs.
 
     See `Node.register`.

@@ -22,8 +22,8 @@ from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, under
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.coordination.lease import boot_time
+from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning
 from shoal.parsing.arguments import check_count
 
@@ -320,7 +320,7 @@ class Cache(Mapping[str, _T]):
         return f"<View of {self._prefix!r}, {'current' if self.is_current else 'not current'}>"
 
 
-class View(Cache[_T], PublicObject):
+class View(Cache[_T], ProcessBound):
     """A read-only local copy of some of the store's keys, kept up to date; see `Node.view`.
 
     Any thread may read the mapping.

@@ -16,15 +16,15 @@ from kvstore.change import Cause, Event
 from kvstore.commands import Range
 from shoal.coordination.backend import WATCH_TIME, Backend, Position
 from shoal.coordination.errors import NoAnswer, WatchLost
+from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.engine.public import PublicObject
 from shoal.parsing.arguments import check_count
 
 _Item = TypeVar("_Item")
 _State = TypeVar("_State")
 
 
-class Feed(PublicObject, Generic[_Item, _State]):
+class Feed(ProcessBound, Generic[_Item, _State]):
     """An asynchronous iterator that fetches its items on demand.
 
     The iterator has no background task, so it needs no cleanup. Cancelling `anext` does not lose an

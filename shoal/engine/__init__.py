@@ -10,5 +10,4 @@
 | `deadlines` | timeouts that exclude the time in which their event loop was blocked |
 | `executor` | runs each blocking call in a new thread |
 | `fork` | closes inherited file descriptors in a forked child |
-| `public` | keeps deprecated names working, but hides them from `help()` and editors |
 """

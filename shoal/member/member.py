@@ -20,8 +20,8 @@ from serfevents.queries import NO_FILTER
 from shoal import timeouts
 from shoal.engine import backend
 from shoal.engine.backend import Engine
+from shoal.engine.fork import ProcessBound
 from shoal.engine.mailbox import own_loop
-from shoal.engine.public import PublicObject, add_aliases
 from shoal.errors import NotRunning
 from shoal.member.core import EVENTS_MAX, MemberCore
 from shoal.member.options import Profile, check_tags, warn_of_unused_key
@@ -39,7 +39,7 @@ _T = TypeVar("_T")
 _Stream = TypeVar("_Stream", Events, StateEvents, QueryResponses)
 
 
-class Member(PublicObject):
+class Member(ProcessBound):
     """A member of a cluster, which tracks the live members and exchanges events and queries.
 
     The protocols run on a background thread, so that other members do not declare this member
@@ -468,14 +468,3 @@ class Member(PublicObject):
             tags: Include only members that have exactly these values for these tags.
         """
         return Ring(lambda: self.members, check_tags({} if tags is None else tags))
-
-
-def _look(member: Member, question: Callable[[Any], _T]) -> _T:
-    return member.inspect(question)
-
-
-def _core_of(member: Member) -> Any:
-    return member._core  # noqa: SLF001 - a property of `Member`
-
-
-add_aliases(Member, look=_look, core=property(_core_of))

@@ -9,7 +9,7 @@ from struct import unpack
 from typing import Final, NamedTuple
 
 from serfevents import Member as Peer
-from shoal.engine.public import PublicObject
+from shoal.engine.fork import ProcessBound
 from shoal.parsing.arguments import check_count
 
 #: The number of points per member on the ring. With 256 points, a member's share of the hashed keys
@@ -28,7 +28,7 @@ class _Layout(NamedTuple):
     points: list[tuple[int, str]]
 
 
-class Ring(PublicObject):
+class Ring(ProcessBound):
     """Maps keys to live members; see `Member.ring`. This class is thread-safe.
 
     When a member joins or leaves, keys move only to or from that member. Processes with the same

@@ -9,8 +9,8 @@ from typing import Any, TypeAlias, TypeVar
 
 from memberlist import MemberState
 from shoal import timeouts
+from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, again
 from shoal.member.options import check_timeout
 from shoal.member.streams import REFUSAL_PAUSE
@@ -140,7 +140,7 @@ class StateMapping(Mapping[str, Mapping[str, bytes]]):
         return f"<States of {len(self)} members>"
 
 
-class States(StateMapping, PublicObject):
+class States(StateMapping, ProcessBound):
     """Maps the name of each member that has published a key to its state; see `Member.states`.
 
     A state is an immutable mapping from keys to bytes. Any thread may read this object, which keeps

@@ -25,7 +25,6 @@ from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from serfevents import Config, MembersChanged
 from shoal.coordination.api import CoordinationAPI
-from shoal.engine.public import renamed_argument
 from shoal.errors import CannotStart, NotRunning, ShoalError
 from shoal.member.core import MemberCore
 from shoal.metrics import render
@@ -55,7 +54,7 @@ from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.settings import NodeSettings
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.node.wire.certificate_expiry import expiry_metrics
-from shoal.node.wire.responses import Answer, Answered
+from shoal.node.wire.responses import Answered
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -117,7 +116,6 @@ class NodeCore(CoordinationAPI, MemberCore):
     application: NodeApplication
     _backend: ShoalBackend
 
-    @renamed_argument("patience", "timeout")
     def __init__(
         self,
         name: str,
@@ -207,7 +205,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 self._wake_by,
                 LOGGER,
                 self._disk_failed,
-                self._relay,
+                self.application.on_relay,
                 self._security,
                 self.platform.log_writer,
             )
@@ -275,10 +273,6 @@ class NodeCore(CoordinationAPI, MemberCore):
             return ""
         key = "that key= is correct" if self._keys else "pass key= if gossip is encrypted"
         return f"{failure}; check that a member is running there, and {key}"
-
-    async def _relay(self, data: bytes) -> Answer:
-        """Copies of an early `examples/replicated_kv.py` override this method."""
-        return await self.application.on_relay(data)
 
     @property
     def machine(self) -> NodeMachine:

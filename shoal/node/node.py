@@ -20,7 +20,6 @@ from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
 from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
-from shoal.engine.public import add_aliases, arguments_of, renamed_argument
 from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
 from shoal.member.options import Profile, warn_of_unused_key
@@ -42,7 +41,7 @@ from shoal.node.state.replica import Replica
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
-from shoal.parsing.arguments import Keys, check_request_timeout
+from shoal.parsing.arguments import Keys, arguments_of, check_request_timeout
 
 if TYPE_CHECKING:
     from shoal.node.objects.handle import Replicated
@@ -107,7 +106,6 @@ class Node(Member, Coordinator):
     _core: NodeCore
     _backend: _NodeStore
 
-    @renamed_argument("patience", "timeout")
     def __init__(
         self,
         name: str,
@@ -372,14 +370,3 @@ class _NodeStore(ShoalBackend):
                     if store.replica.store.range(BARRIERS, limit=1).keys:
                         await sweep_barriers(self)
                     swept = index if is_complete else None
-
-
-async def _ask(node: Node, question: bytes, *, kind: RequestKind, within: float = 0.0) -> bytes:
-    return await node._backend.send_read(question, kind, within)
-
-
-async def _change(node: Node, request: bytes) -> bytes:
-    return await node._backend.send_write(request)
-
-
-add_aliases(Node, ask=_ask, change=_change)

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeAlias
 
 from shoal.parsing.text import parse_key
 
 #: An encryption key, a list of keys, or a string of keys that are separated by commas.
 Keys: TypeAlias = str | bytes | Sequence[str | bytes]
+
+
+def arguments_of(variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a method's arguments, given `locals()` in its first statement."""
+    return {name: value for name, value in variables.items() if name not in {"self", "__class__"}}
 
 
 def read_keys(keys: Keys | None) -> tuple[bytes, ...]:

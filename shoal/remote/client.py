@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from shoal.coordination.arguments import check_name
 from shoal.coordination.coordinator import Coordinator
 from shoal.engine import backend
-from shoal.engine.public import PublicObject
+from shoal.engine.fork import ProcessBound
 from shoal.errors import NotRunning, Refused
 from shoal.parsing.arguments import check_request_timeout, read_keys
 from shoal.remote.base import CLOSED, RemoteStore, Tls
@@ -47,7 +47,7 @@ def missing_attribute(client: object, name: str) -> AttributeError:
     return AttributeError(text, name=name, obj=client)
 
 
-class Client(Coordinator, PublicObject):
+class Client(Coordinator, ProcessBound):
     """A client of a remote store; see `connect`.
 
     The client has the same methods as `Node` for keys, watches, locks and the other coordination

@@ -299,6 +299,3 @@ def pack(value: Mapping[str, Any]) -> bytes:
     """
     packed: bytes = msgpack.packb(value, use_bin_type=True, unicode_errors="surrogateescape")
     return packed
-
-
-Session = RpcSession  # the name before version 0.4

@@ -12,7 +12,6 @@ from memberlist import Address
 from serfevents import Member as Peer
 from serfevents import QueryAnswered, QueryFinished, QueryReceived
 from serfevents.queries import NO_FILTER
-from shoal.engine.public import add_aliases
 from shoal.member import member
 from shoal.member.core import EVENTS_MAX
 from shoal.member.options import Profile, check_tags
@@ -21,7 +20,7 @@ from shoal.member.seeds import Seeds
 from shoal.member.streams import Event, QueryResponses, StateEvent
 from shoal.parsing.arguments import Keys
 from shoal.serf.agent import SerfAgent
-from shoal.sync.blocking import BlockingWrapper, Items, forwarded
+from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.states import States
 
 _T = TypeVar("_T")
@@ -349,6 +348,3 @@ class Member(MemberMethods[member.Member]):
                 limits=limits,
             )
         )
-
-
-add_aliases(Responses, finish=forwarded("finish"))

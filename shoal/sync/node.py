@@ -10,7 +10,6 @@ from typing import TypeVar
 import memberlist
 import raft
 import serfevents
-from shoal.engine.public import arguments_of, renamed_argument
 from shoal.member.options import Profile
 from shoal.member.seeds import Seeds
 from shoal.net.certificates import Files
@@ -18,7 +17,7 @@ from shoal.node import node
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.wire.status import ClusterStatus
-from shoal.parsing.arguments import Keys
+from shoal.parsing.arguments import Keys, arguments_of
 from shoal.sync.member import MemberMethods
 from shoal.sync.objects import Replicated
 from shoal.sync.store import Coordinator
@@ -75,7 +74,6 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
             from. It is applied like `quota`. The cluster's value is initially 16 MiB.
     """
 
-    @renamed_argument("patience", "timeout")
     def __init__(
         self,
         name: str,

@@ -15,8 +15,8 @@ from shoal.coordination import barrier, election, queue, registration, view, wat
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.election import Leader
 from shoal.coordination.worker import GRACE
+from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning
 from shoal.parsing.arguments import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
@@ -26,7 +26,7 @@ from shoal.sync.worker import HandlerThreads, check_blocking
 _T = TypeVar("_T")
 
 
-class _Blocking(PublicObject, Generic[_T]):
+class _Blocking(ProcessBound, Generic[_T]):
     """A blocking wrapper that runs the wrapped object's coroutines on the background thread."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: _T) -> None:
@@ -297,7 +297,7 @@ class Registration(_Blocking[registration.Registration]):
             self._original._abandon()
 
 
-class View(view.Cache[_T], PublicObject):
+class View(view.Cache[_T], ProcessBound):
     """A read-only mapping that mirrors keys of the store: see `Node.view`.
 
     Any thread may read the mapping.

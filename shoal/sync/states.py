@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from shoal.engine.public import PublicObject
+from shoal.engine.fork import ProcessBound
 from shoal.member import states
 from shoal.member.options import check_timeout
 from shoal.member.states import Snapshot, StateFeed
 from shoal.sync.blocking import BlockingWrapper
 
 
-class States(states.StateMapping, PublicObject):
+class States(states.StateMapping, ProcessBound):
     """Maps the name of each member that has published a key to its state; see `shoal.States`."""
 
     def __init__(self, wrapper: BlockingWrapper[Any], original: states.States) -> None:

@@ -11,7 +11,6 @@ from kvstore.results import OkT, Result, ResultOf, TxnOk
 from shoal.coordination import coordinator
 from shoal.coordination.arguments import check_deletion
 from shoal.coordination.retry import RetryPolicy
-from shoal.engine.public import renamed_argument
 from shoal.sync.blocking import BlockingWrapper
 from shoal.sync.lock import Lock, Semaphore
 from shoal.sync.recipes import Barrier, Election, Queue, Registration, View, Watch
@@ -203,7 +202,6 @@ class Coordinator(BlockingWrapper[_Original]):
         """Return the entries of a `kvstore.Range`, and the revision at which they were read."""
         return self._run(self._original.select(selection, stale=stale))
 
-    @renamed_argument("within", "timeout")
     def wait(
         self, command: Get | Range | Count | Keys, index: int, timeout: float = 60.0
     ) -> Result:
@@ -362,6 +360,3 @@ class Coordinator(BlockingWrapper[_Original]):
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         return self._run(self._original.increment(key, by))
-
-
-StoreMethods = Coordinator  # the name in 0.3

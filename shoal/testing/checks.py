@@ -91,8 +91,7 @@ class Checks:
         pattern: str,
         *,
         among: Iterable[object] | None = None,
-        timeout: float | None = None,
-        within: float = 30.0,
+        timeout: float = 30.0,
     ) -> None:
         r"""Assert that no acknowledged value is lost.
 
@@ -111,15 +110,13 @@ class Checks:
             timeout: Virtual seconds to wait for all acknowledged values to appear in `among`; 30 by
                 default. Without `among`, the check instead waits for the replicas to agree, with a
                 timeout of at least 30 seconds.
-            within: An alias of `timeout`.
         """
         wanted = _found(pattern, self.printed[: self._in_time])
         if not wanted:
             self._fail_unmatched(pattern)
-        seconds = within if timeout is None else timeout
-        until = self._world.network.now + seconds
+        until = self._world.network.now + timeout
         if among is None:
-            await self.check_copies(timeout=max(seconds, 30.0))
+            await self.check_copies(timeout=max(timeout, 30.0))
             among, until = self._world.keys(), 0.0  # every acknowledged write is there by now
         there: set[str] = set()
         while True:
@@ -133,14 +130,13 @@ class Checks:
                 self._lines(pattern, missing[0]),
             )
 
-    async def check_copies(self, *, timeout: float | None = None, within: float = 30.0) -> None:
+    async def check_copies(self, *, timeout: float = 30.0) -> None:
         """Assert that the replicas of all running `shoal.Node` servers become identical.
 
         Args:
             timeout: Virtual seconds to wait for the replicas to become identical; 30 by default.
-            within: An alias of `timeout`.
         """
-        until = self._world.network.now + (within if timeout is None else timeout)
+        until = self._world.network.now + timeout
         while len(set((copies := self._world.copies()).values())) != 1:
             if self._world.network.now < until:
                 await asyncio.sleep(0.05)

@@ -22,7 +22,7 @@ from serfevents import (
 )
 from serfevents.snapshots.reader import SnapshotReader
 from shoal.serf.agent import SerfAgent
-from shoal.serf.session import Session, pack
+from shoal.serf.session import RpcSession, pack
 from tests.fuzz.campaign import Feed, Target
 
 STRANGER = ("10.9.9.9", 7946)
@@ -221,7 +221,7 @@ def rpc() -> Feed:
     def feed(data: bytes) -> str:
         told = []
         for before in (b"", RPC_HELLO):
-            session = Session("secret")
+            session = RpcSession("secret")
             session.receive(before + data)
             while (asked := session.next_request()) is not None:
                 told.append(asked.command)

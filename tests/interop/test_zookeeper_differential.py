@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 from kazoo.client import KazooClient
 
-from kvstore.dialects.zookeeper import Session, Zookeeper
+from kvstore.dialects.zookeeper import Zookeeper, ZookeeperSession
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX, packet_size
 from kvstore.dialects.zookeeper.values import (
     ANY_VERSION,
@@ -135,7 +135,7 @@ PRELUDE: tuple[Step, ...] = (
 SESSIONS_MAX = 3
 
 
-def does(session: Session | RealSession, step: Step) -> object:
+def does(session: ZookeeperSession | RealSession, step: Step) -> object:
     """Return what a session answers."""
     match step:
         case "create", CreateRequest(path, content, mode, ttl):
@@ -181,7 +181,7 @@ def comparable(answer: Any, step: Step) -> Any:
     return answer
 
 
-def outcome(session: Session | RealSession, step: Step) -> object:
+def outcome(session: ZookeeperSession | RealSession, step: Step) -> object:
     try:
         return comparable(does(session, step), step)
     except ZookeeperError as refused:
@@ -195,7 +195,7 @@ def is_refusal(answer: object) -> bool:
     return isinstance(answer, Code)
 
 
-def polled(session: Session) -> list[WatchedEvent]:
+def polled(session: ZookeeperSession) -> list[WatchedEvent]:
     return list(iter(session.poll, None))
 
 
@@ -205,7 +205,7 @@ class Pair:
     def __init__(self, server: ZooKeeper, client: KazooClient) -> None:
         self.ours = Zookeeper(extended_types=True)
         self.real = RealZooKeeper(server, client)
-        self.sessions: list[tuple[Session, RealSession]] = []
+        self.sessions: list[tuple[ZookeeperSession, RealSession]] = []
         self.open()
         self.open()
 

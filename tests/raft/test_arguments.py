@@ -25,7 +25,7 @@ from raft import (
 )
 from raft.codec import decode, encode
 from raft.messages import TimeoutNow
-from raft.sessions import Session
+from raft.sessions import ClientSession
 from raft.testing import Cluster, make_raft
 from raft.wal import Recovery, WalStorage
 from tests.raft.vocabulary import THREE, Servers, persist_all, voters
@@ -148,11 +148,11 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
         r"change must be a Change or a list such as \[AddVoter\('n4'\)\], not str",
     ),
     "text for a command of a session": (
-        lambda: Session(1).command(wrong("x")),
+        lambda: ClientSession(1).command(wrong("x")),
         "payload must be bytes, not str",
     ),
     "text for a session": (
-        lambda: Session(wrong("me")),
+        lambda: ClientSession(wrong("me")),
         "id must be the number that `Register` returned, not 'me'",
     ),
     "a path for a disk": (

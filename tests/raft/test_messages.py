@@ -35,7 +35,7 @@ def test_attrs_functions_take_messages_and_outputs() -> None:
     for value in (Heartbeat("a", "b", 1, 2), HeartbeatResponse("a", "b", 1)):
         assert attrs.evolve(value, term=3).term == 3  # type: ignore[misc]  # mypy sees the source
         assert attrs.asdict(value)["source"] == "b"
-    assert attrs.fields_dict(Persist).keys() == set(Persist.fields)
+    assert attrs.fields_dict(Persist).keys() == set(Persist.__match_args__)
 
 
 def test_messages_print_their_fields() -> None:

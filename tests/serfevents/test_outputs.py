@@ -41,7 +41,6 @@ def test_queries_precede_events_and_forwarded_intents_go_last() -> None:
 
     assert [each.rank for each in own + forwarded] == [5, 4, 2, 3, 1, 0]
     assert [each for each in own + forwarded if each.to_all] == own[1:]
-    assert [each.priority for each in own + forwarded] == [2, 1, 0, 1, 0, 2]
 
 
 def test_changes_are_named_as_handlers_know_them() -> None:

@@ -19,7 +19,7 @@ from kvstore.results import GetOk, PutOk, Result, TxnOk
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Report, Write
 from raft import Config
 from raft.errors import RaftError
-from raft.sessions import Register, Session, encode_request
+from raft.sessions import ClientSession, Register, encode_request
 from raft.testing import Birth, Cluster, Disk, WalDisk
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -80,7 +80,7 @@ class SimulatedClient:
         self._run = run
         self.number = number
         self._rng = Random(run.rng.random())
-        self._session: Session | None = None
+        self._session: ClientSession | None = None
         self._serial = 0
         self._count = 0
         self._seen: dict[str, str | None] = {}
@@ -101,7 +101,7 @@ class SimulatedClient:
             self.request = self._draw(self._session)
         self._ask()
 
-    def _draw(self, session: Session) -> _Request:
+    def _draw(self, session: ClientSession) -> _Request:
         rng, called = self._rng, self._run.recorder.called
         self._count += 1
         self._key = key = f"key-{rng.randrange(KEYS)}"
@@ -147,7 +147,7 @@ class SimulatedClient:
                 self._run.later(self._rng.uniform(0.01, 0.05), self._again, self._attempt)
                 return
             case Opened(session):
-                self._session = Session(session)
+                self._session = ClientSession(session)
             case Done(result):
                 self._finish(request, decode_result(result))
             case Gone():

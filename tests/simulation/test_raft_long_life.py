@@ -10,7 +10,7 @@ import pytest
 
 from raft import Config, Raft
 from raft.errors import RaftError
-from raft.sessions import Execute, Session, SessionFull, Sessions, encode_request
+from raft.sessions import ClientSession, Execute, SessionFull, Sessions, encode_request
 from raft.sessions import Register as Registration
 from raft.testing import Cluster
 
@@ -101,12 +101,12 @@ def test_a_servers_memory_does_not_grow_with_its_age(seed: int, calm: bool) -> N
 def test_sessions_take_no_more_room_the_longer_clients_come_and_go(seed: int) -> None:
     rng = Random(seed)
     sessions = Sessions(sessions_max=50, outstanding_max=8, retained_bytes_max=100_000)
-    clients: list[Session] = []
+    clients: list[ClientSession] = []
     sizes = []
     for index in range(1, 40_001):
         if len(clients) < 10 or rng.random() < 0.05:
             sessions.apply(index, encode_request(Registration()))
-            clients.append(Session(index, outstanding_max=8))
+            clients.append(ClientSession(index, outstanding_max=8))
             continue
         client = rng.choice(clients[-60:])
         with suppress(SessionFull):

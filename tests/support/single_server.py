@@ -11,7 +11,7 @@ from raft import (
     Persist,
     Role,
 )
-from raft.sessions import Register, Session, encode_request
+from raft.sessions import ClientSession, Register, encode_request
 from shoal.node.state.replica import (
     Replica,
 )
@@ -72,7 +72,7 @@ class Alone:
     def execute(self, request: bytes) -> Answer:
         return self.answer(self.machine.execute(request, self.now))
 
-    def session(self) -> Session:
+    def session(self) -> ClientSession:
         opened = self.execute(encode_request(Register()))
         assert isinstance(opened, Opened)
-        return Session(opened.session)
+        return ClientSession(opened.session)

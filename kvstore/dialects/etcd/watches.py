@@ -181,9 +181,6 @@ class WatchStream(NoShallowCopy):
 
     Args:
         store: The store to watch.
-        revisions: Ignored; accepted for backward compatibility.
-        answers: Ignored; accepted for backward compatibility.
-        compacted: Ignored; accepted for backward compatibility.
         progress_interval: Seconds after which an idle watch that was created with `progress_notify`
             reports progress.
         hub: The `WatchHub`, which runs the watches of several streams on one store; by default, a
@@ -197,9 +194,6 @@ class WatchStream(NoShallowCopy):
     def __init__(
         self,
         store: Store,
-        revisions: object = None,  # noqa: ARG002
-        answers: object = None,  # noqa: ARG002
-        compacted: object = None,  # noqa: ARG002
         *,
         progress_interval: float = PROGRESS_INTERVAL / 1000,
         hub: WatchHub | None = None,

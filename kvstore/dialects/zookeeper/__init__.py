@@ -25,12 +25,6 @@ The main differences between this package (the ZooKeeper dialect) and ZooKeeper 
 
 from __future__ import annotations
 
-from kvstore.dialects.zookeeper.server import (
-    CONFIG,
-    TICK_TIME,
-    Session,
-    Zookeeper,
-    ZookeeperSession,
-)
+from kvstore.dialects.zookeeper.server import CONFIG, TICK_TIME, Zookeeper, ZookeeperSession
 
-__all__ = ["CONFIG", "TICK_TIME", "Session", "Zookeeper", "ZookeeperSession"]
+__all__ = ["CONFIG", "TICK_TIME", "Zookeeper", "ZookeeperSession"]

@@ -647,6 +647,3 @@ def _refused(refusal: Refusal) -> ZookeeperError:
     if isinstance(reason, QuotaExceeded):
         return ZookeeperError(Code.QUOTA_EXCEEDED, reason.prefix)
     return ZookeeperError(Code.CONNECTION_LOSS)
-
-
-Session = ZookeeperSession  # an alias that programs may import

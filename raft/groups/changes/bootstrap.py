@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import wraps
 from hashlib import sha256
 from itertools import chain
-from typing import Any, ParamSpec, TypeVar
+from typing import TypeVar
 from warnings import warn
 
 import msgpack
@@ -28,21 +27,7 @@ from raft.wal.streaming import SnapshotFiles
 GENERATION_MAX = 10**18 - 1
 
 
-_OMITTED: Any = object()
-
-_P = ParamSpec("_P")
 _T = TypeVar("_T")
-
-
-def marks_omitted_version(create: Callable[_P, _T]) -> Callable[_P, _T]:
-    """Let `Groups.create` tell an omitted `version` from its default, 1."""
-
-    @wraps(create)
-    def call(*arguments: _P.args, **options: _P.kwargs) -> _T:
-        options.setdefault("version", _OMITTED)
-        return create(*arguments, **options)
-
-    return call
 
 
 def check_generation(generation: int, least: int) -> int:
@@ -68,16 +53,17 @@ class Bootstrap:
     backup: BackupHeader | None = None
     is_unversioned: bool = False
 
-    def set_state(self, state: bytes | Iterable[bytes] | None, index: int, version: int) -> None:
+    def set_state(
+        self, state: bytes | Iterable[bytes] | None, index: int, version: int | None
+    ) -> None:
         """Check the state's arguments, and read a backup's header."""
         if state is None:
-            if index != 1 or version not in (1, _OMITTED):
+            if index != 1 or version not in (1, None):
                 raise ValueError("first_index and version need a state")
             return
-        given = None if version is _OMITTED else version
-        if version is not _OMITTED and (type(given) is not int or not 1 <= version < 1 << 31):
+        if version is not None and (type(version) is not int or not 1 <= version < 1 << 31):
             raise ValueError(f"version must be a positive integer, not {version!r}")
-        initial = InitialState(state, index, given)
+        initial = InitialState(state, index, version)
         chunks = initial.read()
         self.chunks = chain([initial.header(ReplicaStatus().name, initial.version or 1)], chunks)
         self.first_index, self.is_unversioned = initial.index, initial.version is None
@@ -140,7 +126,7 @@ class Bootstrap:
                 f"version 1 is assumed for the state of {self.group!r}, but the application"
                 f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
                 RuntimeWarning,
-                stacklevel=6,
+                stacklevel=5,
             )
 
     def warn_if_unmarked(self, machine: object) -> None:
@@ -151,7 +137,7 @@ class Bootstrap:
                 f"the backup of {self.group!r} predates the application's `backup_restored`, which"
                 " is therefore not called: restart the clients that hold locks or leases",
                 RuntimeWarning,
-                stacklevel=6,
+                stacklevel=5,
             )
 
     def warn_if_repeating(self, machine: object, last_used: int) -> None:
@@ -164,7 +150,7 @@ class Bootstrap:
                 f"the group {self.group!r} will repeat log indexes of an earlier generation, and so"
                 f" its fencing tokens: pass {remedy}",
                 RuntimeWarning,
-                stacklevel=6,
+                stacklevel=5,
             )
 
     def warn_if_incomplete(self, old: Raft, applied: int) -> None:
@@ -176,7 +162,7 @@ class Bootstrap:
                 f"this host's replica of the group {self.group!r} has not applied its last"
                 " commands, which may have been acknowledged: pass its `Applier.backup`",
                 RuntimeWarning,
-                stacklevel=6,
+                stacklevel=5,
             )
 
     def _read(self, consume: Callable[[Iterator[bytes]], _T]) -> tuple[_T | None, str]:

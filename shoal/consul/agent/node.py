@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from memberlist import Keyring
 from raft import (
@@ -77,14 +77,6 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         self.relay: Callable[[bytes], Awaitable[Answer]] | None = None
         self.broken = asyncio.Event()
         self._changed_members: dict[str, None] = {}
-
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name: str) -> Any:
-            """Programs reach the core's members through `testing.Server.agent.node`."""
-            if name == "core" or name.startswith("_"):
-                raise AttributeError(name)
-            return getattr(self.core, name)
 
     def server_tags(self, port: int) -> Mapping[str, str]:
         """Advertise the server's RPC port."""

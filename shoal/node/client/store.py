@@ -215,6 +215,3 @@ class ShoalBackend(KvstoreBackend):
                 return count
             timeout = 0  # a linearizable read, because the server may lag
         return await super().wait_for_free_keys(command, limit, timeout)
-
-
-ShoalStore = ShoalBackend  # the name in 0.3

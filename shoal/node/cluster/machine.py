@@ -206,7 +206,6 @@ class NodeMachine(SerfAgent):
         )
         looks = keeping is not None and keeping.looks
         self._took_part = self._has_regressed = False
-        self._may_found = True
         self._clone_detector = CloneDetector(now + DETECTION_TIMEOUT if looks else None)
         self.store: ReplicatedStore | None = None
         self._reconciler: Reconciler | None = None
@@ -371,11 +370,6 @@ class NodeMachine(SerfAgent):
             self._saved_state = self._memory
             self._enter_if_chosen(self._now)
             self._announce()
-
-    def allow_founding(self, allowed: bool, now: float) -> None:
-        """Allow or forbid bootstrapping a new cluster. Bootstrapping is allowed by default."""
-        self._may_found = allowed
-        self._advance(now)
 
     def searched(self, now: float) -> None:
         """Record that the first join attempt has finished, successfully or not."""
@@ -566,8 +560,7 @@ class NodeMachine(SerfAgent):
         if not self._is_written or self.events.is_leaving:
             return
         if not memory.cluster:
-            if self._may_found:
-                self._found(memory, keeping)
+            self._found(memory, keeping)
             return
         if not self._cluster:
             self._enter_if_chosen(self._now)
@@ -685,5 +678,3 @@ class NodeMachine(SerfAgent):
         if not self.events.is_leaving:
             super().set_tags(self._all_tags(), self._now)
             self._members_changed()
-
-    memory_stored = bootstrap_state_saved  # the name in version 0.1

@@ -41,7 +41,6 @@ class RequestKind(IntEnum):
 
     WRITE = 0
     """A write in the encoding of `raft.sessions`. The write is applied at most once."""
-    EXECUTE = WRITE  # the name in version 0.1
     READ = 1
     """A linearizable read, which any server can serve."""
     STALE = 2

@@ -370,16 +370,6 @@ def test_progress_follows_all_earlier_events() -> None:
     ]
 
 
-def test_a_stream_accepts_the_arguments_of_earlier_releases() -> None:
-    etcd = Etcd()
-    stream = WatchStream(etcd.store, revisions=None, answers=None, compacted=lambda: 0)
-    watch = stream.create(WatchCreateRequest(b"a"))
-
-    etcd.put(PutRequest(b"a"))
-
-    assert polled(stream)[-1] == WatchResponse(2, watch, events=(put_event(b"a", 2),))
-
-
 def test_only_the_streams_that_watch_a_changed_key_have_something_to_report() -> None:
     etcd = Etcd()
     first, second = etcd.watch(), etcd.watch()

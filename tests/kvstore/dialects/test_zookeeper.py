@@ -10,7 +10,7 @@ import pytest
 
 from kvstore.commands import Compact, Put, SessionOpen, SetQuota
 from kvstore.config import Config
-from kvstore.dialects.zookeeper import CONFIG, Session, Zookeeper
+from kvstore.dialects.zookeeper import CONFIG, Zookeeper, ZookeeperSession
 from kvstore.dialects.zookeeper.nodes import TTL_MAX, session_id, stored_keys
 from kvstore.dialects.zookeeper.values import (
     CheckResult,
@@ -42,17 +42,17 @@ def zookeeper() -> Zookeeper:
 
 
 @pytest.fixture
-def session(zookeeper: Zookeeper) -> Session:
+def session(zookeeper: Zookeeper) -> ZookeeperSession:
     return zookeeper.open_session()
 
 
-def stat_of(session: Session, path: str) -> Stat:
+def stat_of(session: ZookeeperSession, path: str) -> Stat:
     stat = session.exists(path)
     assert stat is not None
     return stat
 
 
-def code_of(session: Session, *requests: Request) -> Code:
+def code_of(session: ZookeeperSession, *requests: Request) -> Code:
     """Return the number that a transaction, or one request, is refused by."""
     (refused,) = [one for one in session.multi(requests) if isinstance(one, ErrorResult)]
     return refused.code
@@ -61,7 +61,7 @@ def code_of(session: Session, *requests: Request) -> Code:
 # --- nodes
 
 
-def test_a_node_holds_its_data_and_all_its_stamps(session: Session) -> None:
+def test_a_node_holds_its_data_and_all_its_stamps(session: ZookeeperSession) -> None:
     session.create("/a", b"one", now=7)
     session.set("/a", b"three", now=9)
 
@@ -70,7 +70,7 @@ def test_a_node_holds_its_data_and_all_its_stamps(session: Session) -> None:
     assert session.get("/a") == (b"three", expected)
 
 
-def test_data_may_be_null(session: Session) -> None:
+def test_data_may_be_null(session: ZookeeperSession) -> None:
     session.create("/a", None)
 
     data, stat = session.get("/a")
@@ -78,7 +78,7 @@ def test_data_may_be_null(session: Session) -> None:
     assert (data, stat.dataLength) == (None, 0)
 
 
-def test_children_update_only_their_parents_stat(session: Session) -> None:
+def test_children_update_only_their_parents_stat(session: ZookeeperSession) -> None:
     session.create("/a")
     before = stat_of(session, "/")
     session.create("/a/b")
@@ -98,7 +98,7 @@ def test_children_update_only_their_parents_stat(session: Session) -> None:
     assert session.get_children("/")[0] == ("a", "z")
 
 
-def test_a_sequential_name_counts_all_children_that_ever_were(session: Session) -> None:
+def test_a_sequential_name_counts_all_children_that_ever_were(session: ZookeeperSession) -> None:
     session.create("/a")
     session.create("/a/plain")
     session.delete("/a/plain")
@@ -109,7 +109,7 @@ def test_a_sequential_name_counts_all_children_that_ever_were(session: Session) 
     assert [first.path, second.path] == ["/a/s-0000000001", "/a/0000000002"]
 
 
-def test_the_count_of_a_parent_ends_with_it(session: Session) -> None:
+def test_the_count_of_a_parent_ends_with_it(session: ZookeeperSession) -> None:
     for _ in range(2):
         session.create("/a")
         child = session.create("/a/s-", mode=CreateMode.PERSISTENT_SEQUENTIAL).path
@@ -119,7 +119,7 @@ def test_the_count_of_a_parent_ends_with_it(session: Session) -> None:
         assert child == "/a/s-0000000000"
 
 
-def test_setting_the_same_data_is_a_new_version(session: Session) -> None:
+def test_setting_the_same_data_is_a_new_version(session: ZookeeperSession) -> None:
     session.create("/a", b"1")
 
     assert session.set("/a", b"1").version == 1
@@ -164,7 +164,7 @@ def test_setting_the_same_data_is_a_new_version(session: Session) -> None:
     ],
 )
 def test_a_refusal_has_zookeepers_number_takes_a_transaction_and_changes_nothing(
-    zookeeper: Zookeeper, session: Session, request_: Request, code: Code
+    zookeeper: Zookeeper, session: ZookeeperSession, request_: Request, code: Code
 ) -> None:
     session.create("/a")
     session.create("/a/b")
@@ -176,14 +176,14 @@ def test_a_refusal_has_zookeepers_number_takes_a_transaction_and_changes_nothing
     assert zookeeper.store.applied_index == index + 1
 
 
-def test_version_0_is_a_version_like_others(session: Session) -> None:
+def test_version_0_is_a_version_like_others(session: ZookeeperSession) -> None:
     session.create("/a")
     session.set("/a", b"")
 
     assert code_of(session, CheckVersionRequest("/a", 0)) is Code.BAD_VERSION
 
 
-def test_an_error_reads_as_zookeepers(session: Session) -> None:
+def test_an_error_reads_as_zookeepers(session: ZookeeperSession) -> None:
     with pytest.raises(ZookeeperError, match="KeeperErrorCode = NoNode for /a") as refused:
         session.delete("/a")
 
@@ -192,7 +192,7 @@ def test_an_error_reads_as_zookeepers(session: Session) -> None:
     assert str(Code.RECONFIG_DISABLED) == "Reconfig is disabled"
 
 
-def test_reading_a_missing_node_fails(session: Session) -> None:
+def test_reading_a_missing_node_fails(session: ZookeeperSession) -> None:
     assert session.exists("/a") is None
     for read in (session.get, session.get_children):
         with pytest.raises(ZookeeperError, match="NoNode for /a"):
@@ -202,7 +202,7 @@ def test_reading_a_missing_node_fails(session: Session) -> None:
             read_path("/a/")
 
 
-def test_a_name_may_contain_any_unreserved_character(session: Session) -> None:
+def test_a_name_may_contain_any_unreserved_character(session: ZookeeperSession) -> None:
     names = ("...", ".a", "a.", " ", "é", "\uffef", "expiring")
     for name in names:
         session.create(f"/{name}", name.encode())
@@ -212,7 +212,7 @@ def test_a_name_may_contain_any_unreserved_character(session: Session) -> None:
         assert session.get(f"/{name}")[0] == name.encode()
 
 
-def test_multi_read_returns_one_result_for_each_node(session: Session) -> None:
+def test_multi_read_returns_one_result_for_each_node(session: ZookeeperSession) -> None:
     session.create("/a", b"1")
     session.create("/a/b")
 
@@ -230,7 +230,7 @@ def test_multi_read_returns_one_result_for_each_node(session: Session) -> None:
         session.multi_read([GetDataRequest("/a"), GetDataRequest("/a/")])
 
 
-def test_all_children_are_counted_at_every_depth(session: Session) -> None:
+def test_all_children_are_counted_at_every_depth(session: ZookeeperSession) -> None:
     for path in ("/a", "/a/b", "/a/b/c", "/a/d", "/ab"):
         session.create(path)
     session.create("/a/e", mode=CreateMode.CONTAINER)
@@ -256,7 +256,9 @@ def test_a_session_lists_its_ephemerals_by_path_prefix(zookeeper: Zookeeper) -> 
         session.get_ephemerals("/a/")
 
 
-def test_sync_does_nothing_because_no_server_lags(zookeeper: Zookeeper, session: Session) -> None:
+def test_sync_does_nothing_because_no_server_lags(
+    zookeeper: Zookeeper, session: ZookeeperSession
+) -> None:
     before = zookeeper.store.applied_index
 
     assert session.sync("/no/such/node") == "/no/such/node"
@@ -269,7 +271,7 @@ def test_sync_does_nothing_because_no_server_lags(zookeeper: Zookeeper, session:
 
 
 def test_requests_of_a_transaction_see_those_before_and_share_a_zxid(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     results = session.multi(
         (
@@ -295,7 +297,7 @@ def test_requests_of_a_transaction_see_those_before_and_share_a_zxid(
     assert session.get_children("/a")[0] == ()
 
 
-def test_a_failed_transaction_has_an_error_for_each_request(session: Session) -> None:
+def test_a_failed_transaction_has_an_error_for_each_request(session: ZookeeperSession) -> None:
     results = session.multi(
         (CreateRequest("/a"), DeleteRequest("/b"), CreateRequest("/a"), CreateRequest("/c"))
     )
@@ -304,14 +306,14 @@ def test_a_failed_transaction_has_an_error_for_each_request(session: Session) ->
     assert session.exists("/a") is None
 
 
-def test_an_empty_transaction_takes_a_zxid(zookeeper: Zookeeper, session: Session) -> None:
+def test_an_empty_transaction_takes_a_zxid(zookeeper: Zookeeper, session: ZookeeperSession) -> None:
     index = zookeeper.store.applied_index
 
     assert session.multi(()) == ()
     assert zookeeper.store.applied_index == index + 1
 
 
-def test_every_setting_in_a_transaction_is_a_version(session: Session) -> None:
+def test_every_setting_in_a_transaction_is_a_version(session: ZookeeperSession) -> None:
     session.create("/a")
     session.multi([SetDataRequest("/a", b"1")] * 3)
     session.set("/a", b"2")
@@ -320,7 +322,9 @@ def test_every_setting_in_a_transaction_is_a_version(session: Session) -> None:
     assert stat_of(session, "/a").version == 6
 
 
-def test_a_node_deleted_and_created_in_a_transaction_is_a_new_one(session: Session) -> None:
+def test_a_node_deleted_and_created_in_a_transaction_is_a_new_one(
+    session: ZookeeperSession,
+) -> None:
     session.create("/p")
     session.create("/p/a", b"1", now=1)
     session.create("/p/a/b")
@@ -341,7 +345,9 @@ def test_a_node_deleted_and_created_in_a_transaction_is_a_new_one(session: Sessi
     assert session.get_children("/p/a")[0] == ("c",)
 
 
-def test_a_node_created_and_deleted_in_a_transaction_leaves_its_count(session: Session) -> None:
+def test_a_node_created_and_deleted_in_a_transaction_leaves_its_count(
+    session: ZookeeperSession,
+) -> None:
     results = session.multi((CreateRequest("/a"), DeleteRequest("/a")))
 
     root = stat_of(session, "/")
@@ -423,7 +429,7 @@ def test_a_session_id_that_another_program_has_is_not_given_again(zookeeper: Zoo
 
 
 def test_an_oversized_request_causes_connection_loss(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     session.create("/a")
     before = zookeeper.store.applied_index
@@ -444,7 +450,7 @@ def test_an_oversized_request_causes_connection_loss(
 
 
 @pytest.mark.slow
-def test_a_path_is_as_long_as_a_packet(session: Session) -> None:
+def test_a_path_is_as_long_as_a_packet(session: ZookeeperSession) -> None:
     deep = "/a" * 400
     for levels in range(2, len(deep) + 1, 2):
         session.create(deep[:levels])
@@ -455,7 +461,7 @@ def test_a_path_is_as_long_as_a_packet(session: Session) -> None:
     assert session.get_all_children_number("/") == 401
 
 
-def test_time_never_goes_back(session: Session) -> None:
+def test_time_never_goes_back(session: ZookeeperSession) -> None:
     session.create("/a", now=10)
 
     assert session.set("/a", b"", now=5).mtime == 10
@@ -463,7 +469,7 @@ def test_time_never_goes_back(session: Session) -> None:
 
 
 def test_versions_and_times_saturate_at_their_limits(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     session.create("/a", now=2**45)
     # As if transactions had set it 2**19 - 3 times more than there were of them.
@@ -478,7 +484,7 @@ def test_versions_and_times_saturate_at_their_limits(
 # --- the store below
 
 
-def test_node_data_is_stored_unchanged(zookeeper: Zookeeper, session: Session) -> None:
+def test_node_data_is_stored_unchanged(zookeeper: Zookeeper, session: ZookeeperSession) -> None:
     session.create("/a", b"plain")
 
     entry = zookeeper.store.get("/a")
@@ -487,7 +493,7 @@ def test_node_data_is_stored_unchanged(zookeeper: Zookeeper, session: Session) -
 
 
 def test_keys_written_outside_the_dialect_are_read_leniently(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     store = zookeeper.store
     store.apply(SessionOpen("b0f1-uuid", ttl=4_000), now=0)
@@ -533,7 +539,7 @@ def same_children(zookeeper: Zookeeper, path: str) -> tuple[str, ...]:
     return zookeeper.open_session().get_children(path)[0]
 
 
-def test_stamps_outlive_the_history(zookeeper: Zookeeper, session: Session) -> None:
+def test_stamps_outlive_the_history(zookeeper: Zookeeper, session: ZookeeperSession) -> None:
     session.create("/a")
     session.create("/a/b")
     session.delete("/a/b")
@@ -562,7 +568,7 @@ def test_a_store_with_lower_limits_reports_an_error() -> None:
 
 
 def test_quotas_of_the_store_are_reported_in_zookeepers_message(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     session.create("/a")
     zookeeper.store.apply(SetQuota("/a/", max_keys=1))
@@ -585,7 +591,7 @@ def test_a_store_made_for_others_serves_too() -> None:
 
 
 def test_one_denied_request_fails_the_whole_transaction(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     def permit(request: Request) -> None:
         if request.path == "/secret":

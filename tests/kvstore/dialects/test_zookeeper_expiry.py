@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from kvstore.commands import SessionClose
-from kvstore.dialects.zookeeper import Session, Zookeeper
+from kvstore.dialects.zookeeper import Zookeeper, ZookeeperSession
 from kvstore.dialects.zookeeper.nodes import session_id
 from kvstore.dialects.zookeeper.values import (
     Code,
@@ -26,12 +26,12 @@ def zookeeper() -> Zookeeper:
 
 
 @pytest.fixture
-def session(zookeeper: Zookeeper) -> Session:
+def session(zookeeper: Zookeeper) -> ZookeeperSession:
     return zookeeper.open_session()
 
 
 def test_a_container_is_deleted_after_its_last_child(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     for path in ("/unused", "/used", "/full"):
         session.create(path, mode=CreateMode.CONTAINER)
@@ -52,7 +52,7 @@ def test_a_container_is_deleted_after_its_last_child(
 
 
 def test_a_ttl_node_expires_one_ttl_after_its_last_write(
-    zookeeper: Zookeeper, session: Session
+    zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     session.create("/a", b"", CreateMode.PERSISTENT_WITH_TTL, 100, now=0)
     session.set("/a", b"", now=50)
@@ -133,7 +133,9 @@ def test_a_tick_deletes_what_a_new_server_of_the_same_store_would(seed: int) -> 
             assert zookeeper.store.digest() == anew.store.digest()
 
 
-def test_expiry_reports_when_a_node_may_be_due(zookeeper: Zookeeper, session: Session) -> None:
+def test_expiry_reports_when_a_node_may_be_due(
+    zookeeper: Zookeeper, session: ZookeeperSession
+) -> None:
     assert not zookeeper.expiry.may_be_due(0)
     session.create("/a", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=1000, now=0)
     assert not zookeeper.expiry.may_be_due(1000)

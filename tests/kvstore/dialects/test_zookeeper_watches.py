@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore.commands import Delete, Put, Txn
-from kvstore.dialects.zookeeper import Session, Zookeeper
+from kvstore.dialects.zookeeper import Zookeeper, ZookeeperSession
 from kvstore.dialects.zookeeper.values import (
     AddWatchMode,
     CreateMode,
@@ -29,16 +29,16 @@ def zookeeper() -> Zookeeper:
 
 
 @pytest.fixture
-def session(zookeeper: Zookeeper) -> Session:
+def session(zookeeper: Zookeeper) -> ZookeeperSession:
     return zookeeper.open_session()
 
 
 @pytest.fixture
-def writer(zookeeper: Zookeeper) -> Session:
+def writer(zookeeper: Zookeeper) -> ZookeeperSession:
     return zookeeper.open_session()
 
 
-def told(session: Session) -> Told:
+def told(session: ZookeeperSession) -> Told:
     """Consume and return a session's notifications."""
     short = {
         EventType.CREATED: "created",
@@ -49,7 +49,7 @@ def told(session: Session) -> Told:
     return [(short[event.type], event.path) for event in iter(session.poll, None)]
 
 
-def test_a_data_watch_fires_once(session: Session, writer: Session) -> None:
+def test_a_data_watch_fires_once(session: ZookeeperSession, writer: ZookeeperSession) -> None:
     writer.create("/a")
     session.get("/a", watch=True)
     writer.create("/a/b")
@@ -59,7 +59,9 @@ def test_a_data_watch_fires_once(session: Session, writer: Session) -> None:
     assert told(session) == [("data", "/a")]
 
 
-def test_a_watch_may_wait_for_a_node_to_be_created(session: Session, writer: Session) -> None:
+def test_a_watch_may_wait_for_a_node_to_be_created(
+    session: ZookeeperSession, writer: ZookeeperSession
+) -> None:
     session.exists("/a", watch=True)
     writer.create("/a")
     writer.delete("/a")
@@ -69,7 +71,7 @@ def test_a_watch_may_wait_for_a_node_to_be_created(session: Session, writer: Ses
 
 
 def test_a_child_watch_fires_when_a_child_is_added_or_removed(
-    session: Session, writer: Session
+    session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     writer.create("/a")
     session.get_children("/a", watch=True)
@@ -82,7 +84,9 @@ def test_a_child_watch_fires_when_a_child_is_added_or_removed(
     assert told(session) == [("children", "/a"), ("children", "/")]
 
 
-def test_a_session_is_notified_of_a_deletion_once(session: Session, writer: Session) -> None:
+def test_a_session_is_notified_of_a_deletion_once(
+    session: ZookeeperSession, writer: ZookeeperSession
+) -> None:
     writer.create("/a")
     session.get("/a", watch=True)
     session.get_children("/a", watch=True)
@@ -95,7 +99,9 @@ def test_a_session_is_notified_of_a_deletion_once(session: Session, writer: Sess
     assert told(session) == []
 
 
-def test_reading_a_missing_node_sets_no_watch(session: Session, writer: Session) -> None:
+def test_reading_a_missing_node_sets_no_watch(
+    session: ZookeeperSession, writer: ZookeeperSession
+) -> None:
     for read in (session.get, session.get_children):
         with pytest.raises(ZookeeperError, match="NoNode"):
             read("/a", watch=True)
@@ -105,7 +111,7 @@ def test_reading_a_missing_node_sets_no_watch(session: Session, writer: Session)
 
 
 def test_a_persistent_watch_keeps_firing_for_a_node_and_its_children(
-    session: Session, writer: Session
+    session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     session.add_watch("/a", PERSISTENT)
     for _ in range(2):
@@ -126,7 +132,7 @@ def test_a_persistent_watch_keeps_firing_for_a_node_and_its_children(
 
 
 def test_a_recursive_watch_covers_all_descendants_but_not_child_lists(
-    session: Session, writer: Session
+    session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     session.add_watch("/a", RECURSIVE)
     writer.create("/a")
@@ -147,7 +153,7 @@ def test_a_recursive_watch_covers_all_descendants_but_not_child_lists(
 
 @pytest.mark.parametrize("others", [0, 20])
 def test_a_recursive_watch_is_found_however_many_there_are(
-    session: Session, writer: Session, others: int
+    session: ZookeeperSession, writer: ZookeeperSession, others: int
 ) -> None:
     for path in ("/a", "/a/b", *(f"/other-{number}" for number in range(others))):
         writer.create(path)
@@ -164,7 +170,9 @@ def test_a_recursive_watch_is_found_however_many_there_are(
     assert told(session) == [("created", "/a/b/c"), ("data", "/a"), ("deleted", "/a/b/c")]
 
 
-def test_a_later_watch_of_a_path_replaces_the_mode(session: Session, writer: Session) -> None:
+def test_a_later_watch_of_a_path_replaces_the_mode(
+    session: ZookeeperSession, writer: ZookeeperSession
+) -> None:
     writer.create("/a")
     session.add_watch("/a", PERSISTENT)
     session.get("/a", watch=True)
@@ -177,7 +185,7 @@ def test_a_later_watch_of_a_path_replaces_the_mode(session: Session, writer: Ses
 
 
 def test_a_recursive_watch_ends_the_child_watch_of_its_path(
-    session: Session, writer: Session
+    session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     session.get_children("/", watch=True)
     session.add_watch("/", RECURSIVE)
@@ -195,7 +203,7 @@ def test_a_recursive_watch_ends_the_child_watch_of_its_path(
     ],
 )
 def test_watches_are_removed_by_kind(
-    session: Session, writer: Session, kind: WatcherType, left: Told
+    session: ZookeeperSession, writer: ZookeeperSession, kind: WatcherType, left: Told
 ) -> None:
     writer.create("/a")
     session.add_watch("/a", PERSISTENT)
@@ -215,7 +223,7 @@ def test_watches_are_removed_by_kind(
 
 
 def test_every_request_of_a_transaction_is_reported_in_order(
-    session: Session, writer: Session
+    session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     session.add_watch("/", RECURSIVE)
     session.get_children("/", watch=True)
@@ -238,7 +246,9 @@ def test_every_request_of_a_transaction_is_reported_in_order(
     ]
 
 
-def test_a_watch_fires_when_another_session_ends(zookeeper: Zookeeper, session: Session) -> None:
+def test_a_watch_fires_when_another_session_ends(
+    zookeeper: Zookeeper, session: ZookeeperSession
+) -> None:
     ending = zookeeper.open_session(4_000, now=0)
     for name in ("b", "a"):
         ending.create(f"/{name}", mode=CreateMode.EPHEMERAL)
@@ -256,7 +266,7 @@ def test_a_watch_fires_when_another_session_ends(zookeeper: Zookeeper, session: 
 
 
 def test_external_changes_are_reported_by_their_net_effect(
-    zookeeper: Zookeeper, session: Session, writer: Session
+    zookeeper: Zookeeper, session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     writer.create("/a")
     writer.create("/b")
@@ -284,7 +294,7 @@ def test_external_changes_are_reported_by_their_net_effect(
 
 
 def test_watches_and_pending_events_can_be_listed_by_session(
-    zookeeper: Zookeeper, session: Session, writer: Session
+    zookeeper: Zookeeper, session: ZookeeperSession, writer: ZookeeperSession
 ) -> None:
     writer.create("/a")
     session.get("/a", watch=True)

@@ -38,11 +38,3 @@ def test_a_page_has_all_the_entries_that_fit(fit, limit):
 
     size = min(fit, limit or fit)
     assert (len(page.entries), page.count, page.more) == (size, 2200, size < 2200)
-
-
-def test_the_state_returns_the_records_of_a_revision():
-    store = Store()
-    for command in Put("a", b"1"), Put("z"), Delete("a"), Put("b"):
-        store.apply(command)
-
-    assert [record[:2] for record in store.state.past_between("a", "c", 2)] == [("a", b"1")]

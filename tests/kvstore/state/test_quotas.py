@@ -131,11 +131,3 @@ def test_a_lock_may_not_bring_more_bytes_than_fit() -> None:
     refusal = refused(store, Lock("a/1", session.session.id, b"12345678"), QuotaExceeded)
 
     assert (refusal.what, refusal.limit) == ("bytes", 6)
-
-
-def test_a_state_answers_to_the_names_of_earlier_releases() -> None:
-    state = made(SetQuota("a", max_keys=0)).state
-
-    assert state.room("b", None, 1, None) is None
-    assert state.room("a", None, 1, None) == state.refuse([("a", None, 1, None)])
-    assert isinstance(state.room("a", None, 1, None), QuotaExceeded)

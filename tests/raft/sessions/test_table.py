@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raft.sessions import (
+    ClientSession,
     Close,
     Command,
     Duplicate,
@@ -21,7 +22,6 @@ from raft.sessions import (
     RequestMalformed,
     SerialAhead,
     SerialStale,
-    Session,
     SessionClosed,
     SessionExpired,
     SessionFull,
@@ -364,13 +364,13 @@ def test_a_session_table_that_is_not_an_array_is_rejected(data: bytes) -> None:
 
 def log_of_clients(rng: Random, *, window: int) -> Iterable[bytes]:
     """Yield what clients propose, each copy as often and as late as the network likes."""
-    sessions: dict[int, Session] = {}
+    sessions: dict[int, ClientSession] = {}
     late: list[bytes] = []
     index = 0
     while index < 300:
         index += 1
         if not sessions or rng.random() < 0.03:
-            sessions[index] = Session(index, outstanding_max=window)
+            sessions[index] = ClientSession(index, outstanding_max=window)
             yield encode_request(Register())
             continue
         session = rng.choice(list(sessions.values()))

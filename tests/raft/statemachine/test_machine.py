@@ -22,10 +22,10 @@ from raft import (
 from raft.messages import Heartbeat
 from raft.sessions import (
     OUTSTANDING_MAX,
+    ClientSession,
     Close,
     Command,
     Register,
-    Session,
     SessionRegistered,
     encode_request,
 )
@@ -265,7 +265,7 @@ def test_a_client_repeats_its_command_at_the_next_leader():
     service = Service()
     registered = service.request("n1", "execute", encode_request(Register())).result
     assert isinstance(registered, SessionRegistered)
-    _, request = Session(registered.session).command(b"a")
+    _, request = ClientSession(registered.session).command(b"a")
     first = service.request("n1", "execute", request)
     with pytest.raises(NotLeader):
         service.call("n2", "execute", request)

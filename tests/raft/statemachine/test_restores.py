@@ -11,7 +11,7 @@ import pytest
 from raft import AddLearner, Config, Configuration, Entries, Entry, ProposalDropped, Raft, Stored
 from raft.codec import decode, encode
 from raft.messages import AppendEntries, Heartbeat, TimeoutNow
-from raft.sessions import Close, Command, Register, Session, SessionExpired, encode_request
+from raft.sessions import ClientSession, Close, Command, Register, SessionExpired, encode_request
 from raft.statemachine import (
     Applier,
     Extended,
@@ -77,7 +77,7 @@ class Servers:
         return next((each for each in self.outcomes if each.context is context), None)
 
     def session(self):
-        return Session(self.ask("a", "execute", encode_request(Register())).result.session)
+        return ClientSession(self.ask("a", "execute", encode_request(Register())).result.session)
 
     def commands(self, name):
         return self.all[name].applier.application.commands
@@ -364,7 +364,7 @@ def test_sessions_and_messages_wait_until_a_streamed_snapshot_has_revealed_the_o
     for now in (0.0, 2.0):
         pump(server, now, print, storage)
     server.execute(encode_request(Register()), 2.0)
-    session = Session(pump(server, 2.0, print, storage)[0].result.session)
+    session = ClientSession(pump(server, 2.0, print, storage)[0].result.session)
     server.take_snapshot(2.0)
     pump(server, 2.0, print, storage)
     server, tasks = ReplicatedStateMachine("a", stored=storage.load(), **options), []
@@ -594,7 +594,7 @@ def test_a_replica_that_needs_no_origin_gets_none():
     server = ReplicatedStateMachine("a", rng=Random(1), now=0.0, initial=["a"], status=status)
     for now in (0.0, 2.0):
         pump(server, now, print, None, handle=tasks.append)
-    request = Session(7).command(b"x")[1]
+    request = ClientSession(7).command(b"x")[1]
 
     server.execute(request, 2.0)
     server.change([AddLearner("b")], 2.0)

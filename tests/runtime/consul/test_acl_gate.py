@@ -8,7 +8,7 @@ from urllib.request import Request, urlopen
 import attrs
 import pytest
 
-from raft.sessions import Session
+from raft.sessions import ClientSession
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys, rights, servers, tokens
@@ -39,7 +39,7 @@ def state_with(stored):
 def remote(state, function, token="", kind=RequestKind.STALE):
     data = CALL + encode_call(Call(name_of(function), (), token, 0.0))
     if kind is RequestKind.WRITE:
-        data = Session(1).command(data)[1]
+        data = ClientSession(1).command(data)[1]
     return state.replica.refuse(kind, data)
 
 

@@ -116,7 +116,7 @@ def test_a_blocking_call_survives_a_pause_of_all_threads(
         server.put("config", b"v1")
         join = ["{}:{}".format(*server.address)]
         with shoal.sync.Node("web", join=join, bind="127.0.0.1:0", timeout=TIMEOUT) as web:
-            holding = Thread(target=lambda: web.look(lambda _: time.sleep(BLOCKED)))
+            holding = Thread(target=lambda: web.inspect(lambda _: time.sleep(BLOCKED)))
             with shoal.sync.timeout(TIMEOUT):
                 holding.start()
                 assert web.get("config") is not None

@@ -12,7 +12,7 @@ import pytest
 import shoal.etcd
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Get, Put
-from raft.sessions import Session
+from raft.sessions import ClientSession
 from shoal.etcd.messages import pb
 from shoal.etcd.services.tokens import Tokens
 from shoal.etcd.state.replica import EtcdReplica
@@ -140,10 +140,10 @@ def test_other_nodes_cannot_bypass_acls_with_store_commands() -> None:
     request = encode_request("Range", "", b"")
 
     assert isinstance(replica.refuse(RequestKind.READ, get), Refused)
-    assert isinstance(replica.refuse(RequestKind.WRITE, Session(1).command(put)[1]), Refused)
+    assert isinstance(replica.refuse(RequestKind.WRITE, ClientSession(1).command(put)[1]), Refused)
     assert isinstance(replica.refuse(RequestKind.WATCH, b""), Refused)
     assert replica.refuse(RequestKind.READ, request) is None
-    assert replica.refuse(RequestKind.WRITE, Session(1).command(request)[1]) is None
+    assert replica.refuse(RequestKind.WRITE, ClientSession(1).command(request)[1]) is None
 
 
 @pytest.mark.slow

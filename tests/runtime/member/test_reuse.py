@@ -66,7 +66,7 @@ def test_a_member_that_is_closed_while_it_starts_does_not_keep_running():
         a = member("a")
         await asyncio.gather(a.start(), a.close(), return_exceptions=True)
 
-        assert not a.core.is_open
+        assert not a._core.is_open
         with pytest.raises(shoal.NotRunning):
             await a.fire("late")
 
@@ -98,7 +98,7 @@ def test_closing_from_another_thread_ends_a_leave_and_the_streams():
             for number in range(500):
                 await b.fire("job", b"%0400d" % number)
             leaving = asyncio.create_task(b.leave())
-            await until(lambda: b.look(lambda core: core.machine.events.is_leaving))
+            await until(lambda: b.inspect(lambda core: core.machine.events.is_leaving))
 
             await asyncio.to_thread(asyncio.run, b.close())
 

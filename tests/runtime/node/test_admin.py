@@ -150,7 +150,7 @@ def test_a_recorded_removal_is_never_refused(tmp_path, monkeypatch):
             await record(leader, second)
 
             with pytest.raises(TryAgain, match="not committed yet"):
-                await leader._run(leader.core.server.admin._leader.remove(second.name))
+                await leader._run(leader._core.server.admin._leader.remove(second.name))
 
     play(story)
 

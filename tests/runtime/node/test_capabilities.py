@@ -78,7 +78,7 @@ def test_a_server_states_its_version_and_cluster_to_a_client_that_states_its_own
             await one.put("a", b"1")
             for each in (new, old):
                 assert await each.request(RequestKind.PING, b"") == Done(b"")
-            cluster = one.core.machine.cluster
+            cluster = one._core.machine.cluster
             assert new.server == OWN._replace(store_version=max(VERSIONS), cluster=cluster)
             assert old.server is None
 
@@ -122,7 +122,7 @@ def test_a_new_kind_of_request_reaches_its_handler(tmp_path, monkeypatch):
     async def story():
         async with node("n1", tmp_path) as one:
             await one.put("a", b"1")
-            one.core.server.service.handlers[Later.ECHO] = echo
+            one._core.server.service.handlers[Later.ECHO] = echo
             async with connection(store_of(one), encode_greeting(HELLO)) as channel:
                 assert await channel.request(Later.ECHO, b"hello") == Done(b"hello")
 

@@ -41,7 +41,7 @@ async def record(path, size):
             servers = []
             for number in range(1, size + 1):
                 server = node(f"n{number}", path, expect=size, join=map(where, servers[:1]))
-                server.core.compact_every = 10_000 if life else 5
+                server._core.compact_every = 10_000 if life else 5
                 servers.append(await stack.enter_async_context(server))
             for key in keys:
                 await servers[0].put(key, b"value")

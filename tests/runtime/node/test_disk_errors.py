@@ -128,7 +128,7 @@ def test_a_node_stops_waiting_for_room_if_its_disk_breaks(tmp_path, monkeypatch)
     monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
-        core, reasons = node("n1", tmp_path).core, asyncio.Queue()
+        core, reasons = node("n1", tmp_path)._core, asyncio.Queue()
         core.application.on_failed = reasons.put_nowait
         await core.start()
         core._disk_failed(OSError(errno.ENOSPC, "full"))
@@ -143,7 +143,7 @@ def test_a_node_stops_waiting_for_room_if_its_disk_breaks(tmp_path, monkeypatch)
 @pytest.mark.parametrize("iterations", range(4))
 def test_closing_immediately_after_a_full_disk_does_not_raise_cancelled(tmp_path, iterations):
     async def story():
-        core = node("n1", tmp_path).core
+        core = node("n1", tmp_path)._core
         await core.start()
         core._disk_failed(OSError(errno.ENOSPC, "full"))
         for _ in range(iterations):
@@ -159,7 +159,7 @@ def test_a_server_that_was_closed_while_its_disk_was_full_stays_closed(tmp_path,
     monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
-        core = node("n1", tmp_path).core
+        core = node("n1", tmp_path)._core
         await core.start()
         fail_writes(monkeypatch, errno.ENOSPC)
         with suppress(shoal.ShoalError):
@@ -242,7 +242,7 @@ def test_a_restart_after_a_full_disk_waits_for_a_port_that_is_in_use(tmp_path, m
     monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
-        core = node("n1", tmp_path).core
+        core = node("n1", tmp_path)._core
         await core.start()
         with socket.create_server(("127.0.0.1", 0)) as other:
             core.settings = evolve(core.settings, store_port=other.getsockname()[1])

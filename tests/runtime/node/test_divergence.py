@@ -50,9 +50,9 @@ def test_a_diverged_node_reads_from_the_others_and_keeps_voting(tmp_path, caplog
             nodes = await cluster(stack, tmp_path, 3)
             odd = nodes.pop(position)
             await odd.put("account", b"100")
-            await asyncio.to_thread(corrupt, odd.core.machine.store, "account")
+            await asyncio.to_thread(corrupt, odd._core.machine.store, "account")
 
-            await until(lambda: odd.core.machine.store.machine.problem and not leads(odd))
+            await until(lambda: odd._core.machine.store.machine.problem and not leads(odd))
             assert (await odd.get("account")).value == b"100"
             assert (await odd.get("account", stale=True)).value == b"100"
             assert "shoal_store_diverged 1" in odd.metrics()

@@ -104,7 +104,7 @@ def test_gossip_during_a_close_leaves_no_gap_in_the_log(tmp_path, monkeypatch, i
         one = node("n1", tmp_path)
         await one.start()
         await one.put("a", b"1")
-        driver = one.core._driver
+        driver = one._core._driver
 
         async def close_slowly(client):
             if is_closed_twice:
@@ -272,7 +272,7 @@ def test_closing_while_connecting_leaves_no_connection() -> None:
 def test_a_connection_that_was_accepted_too_late_is_closed_immediately(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
-            service = one.core.server.service
+            service = one._core.server.service
             assert service is not None
         loop = asyncio.get_running_loop()
         async with await loop.create_server(
@@ -303,15 +303,15 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
             ask = encode_command(Range(""))
             asked = [encode_request(RequestKind.STALE, number, ask) for number in range(count)]
             writer.write(b"".join([encode_hello(Hello("client", "greedy")), *asked]))
-            assert one.core.server is not None
+            assert one._core.server is not None
             most = 0
             # The system takes some of the bytes before we look.
             while (
                 most < BACKLOG_MAX // 2
-                or one.core.server.service._connections.copy().popitem()[0]._requests
+                or one._core.server.service._connections.copy().popitem()[0]._requests
             ):
                 await asyncio.sleep(0.01)
-                most = max(most, *(each.unread for each in one.core.server.service._connections))
+                most = max(most, *(each.unread for each in one._core.server.service._connections))
             assert most < BACKLOG_MAX + 2 * ANSWER_BYTES_MAX
 
             parser = FrameParser()
@@ -344,7 +344,7 @@ def test_pings_delayed_by_a_pause_may_arrive_together(tmp_path: Path) -> None:
 
 def store_of(server: Node) -> tuple[str, int]:
     """Return where a server serves the store."""
-    host, port = server.core.server.resources.address
+    host, port = server._core.server.resources.address
     return host, port
 
 

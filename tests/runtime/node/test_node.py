@@ -242,7 +242,7 @@ def test_a_full_disk_ends_a_server_with_one_clear_line(
             victim = next(each for each in nodes if leads(each))
             await victim.put("a", b"2")  # it has a session from now on
             others = [each for each in nodes if each is not victim]
-            limit_disk(monkeypatch, victim.core.server.resources.log._directory)
+            limit_disk(monkeypatch, victim._core.server.resources.log._directory)
             waiting = asyncio.create_task(victim.put("b", TOO_MUCH))
 
             with pytest.raises(shoal.OutcomeUnknown, match="No space left"):

@@ -33,7 +33,7 @@ def intact(tmp_path_factory):
 
     async def story():
         server = node("n1", path)
-        server.core.compact_every = 50
+        server._core.compact_every = 50
         async with server:
             for key in KEYS:
                 await server.put(key, b"value")

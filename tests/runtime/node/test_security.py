@@ -100,8 +100,8 @@ def test_servers_and_clients_with_the_key_use_the_store(tmp_path: Path) -> None:
             client = await stack.enter_async_context(node("web", **options))
             large = await client.put("large", bytes(500_000))
             assert await two.get("large") == await client.get("large") == large
-            assert one.core.server is not None
-            sessions = [each.session for each in one.core.server.service._connections]
+            assert one._core.server is not None
+            sessions = [each.session for each in one._core.server.service._connections]
             assert sessions
             assert None not in sessions
 
@@ -183,7 +183,7 @@ def test_a_key_that_is_removed_ends_the_connections_made_with_it(tmp_path: Path)
             node("web", key=KEY, join=[where(one)], timeout=1.0) as client,
         ):
             entry = await client.put("a", b"1")
-            keyring = one.core.machine._keyring
+            keyring = one._core.machine._keyring
             assert keyring is not None
             for change in (keyring.add, keyring.use):
                 change(b"n" * 16)
@@ -284,7 +284,7 @@ def test_unauthenticated_connections_do_not_block_clients(
             node("web", key=KEY, join=[where(one)]) as client,
         ):
             await client.put("a", b"1")
-            address, service = store_of(one), one.core.server.service
+            address, service = store_of(one), one._core.server.service
             assert service is not None
             before, worst, most = maxrss(), 0.0, 0
             for _ in range(5):
@@ -311,7 +311,7 @@ def test_a_burst_of_connections_is_evicted_while_it_is_accepted(
 
     async def story() -> None:
         async with node("n1", tmp_path, key=KEY) as one:
-            address, service = store_of(one), one.core.server.service
+            address, service = store_of(one), one._core.server.service
             assert service is not None
             entered, counts = service.limiter.entered, []
 

@@ -60,7 +60,7 @@ def test_values_may_be_as_large_as_the_node_allows(tmp_path: Path, *, compacted:
 
     async def story() -> None:
         made = node("n1", tmp_path, consensus=consensus)
-        made.core.compact_every = 1 if compacted else 1000
+        made._core.compact_every = 1 if compacted else 1000
         async with made as one:
             machine = one.machine.store
             assert machine is not None

@@ -63,7 +63,7 @@ def start_client(request, monkeypatch):
         await old.put("ready", b"")
         if request.param == "during the bootstrap":
             observe = Affinity.observe
-            monkeypatch.setattr(Affinity, "observe", lambda *it: old.core.server or observe(*it))
+            monkeypatch.setattr(Affinity, "observe", lambda *it: old._core.server or observe(*it))
         return await stack.enter_async_context(client(kind, where(old), **options))
 
     return start

@@ -30,7 +30,7 @@ def _no_signal_handlers(monkeypatch):
 
 
 def machine(each):
-    return each.core.machine.store.machine
+    return each._core.machine.store.machine
 
 
 def version(each):
@@ -95,7 +95,7 @@ def test_repair_replaces_the_data_of_a_diverged_server(tmp_path, monkeypatch, ca
         async with AsyncExitStack() as stack:
             leader, _, odd = await cluster(stack, tmp_path, 3)
             await odd.put("account", b"100")
-            await asyncio.to_thread(corrupt, odd.core.machine.store, "account")
+            await asyncio.to_thread(corrupt, odd._core.machine.store, "account")
             await until(lambda: not is_ready(odd))
             await odd.take_snapshot(odd.name)
             assert await repair(odd.name) != 0  # it is still running
@@ -109,7 +109,7 @@ def test_repair_replaces_the_data_of_a_diverged_server(tmp_path, monkeypatch, ca
             again = node(odd.name, tmp_path, expect=3, join=[where(leader)])
             await stack.enter_async_context(again)
             await until(lambda: is_ready(again) and not machine(leader).control.diverged)
-            assert again.core.machine.store.replica.store.get("account").value == b"100"
+            assert again._core.machine.store.replica.store.get("account").value == b"100"
 
     play(run)
 

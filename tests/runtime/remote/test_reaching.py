@@ -82,7 +82,7 @@ def test_another_cluster_at_the_advertised_address_gets_no_request(tmp_path):
             same = {"advertise": "{}:{}".format(*near.address)}
             async with (
                 server("far", tmp_path, advertise_store_port=known.server.port, **same) as far,
-                shoal.connect("shoal://{}:{}".format(*far.core._driver.address)) as store,
+                shoal.connect("shoal://{}:{}".format(*far._core._driver.address)) as store,
             ):
                 await store._backend.run(store._backend._discover([near.address]))
                 entry = await store.put("key", b"value")
@@ -161,7 +161,7 @@ def test_a_tunnel_leads_only_to_a_live_server_of_the_cluster(tmp_path, change):
                 servers["n3.0"], id_ = servers[id_], "n3.0"
             else:
                 servers[id_] = servers[id_]._replace(status=Status[change.upper()])
-            assert node.core._driver._find_store(id_) is None
+            assert node._core._driver._find_store(id_) is None
 
     run(story)
 

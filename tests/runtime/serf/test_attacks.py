@@ -12,7 +12,7 @@ from shoal.serf import rpc
 from shoal.serf.journal import LINE_MAX, Journal
 from shoal.serf.process import print_line
 from shoal.serf.rpc import Client, RpcServer
-from shoal.serf.session import REQUEST_SIZE_MAX, STRANGERS_SIZE_MAX, Asked, Session, pack
+from shoal.serf.session import REQUEST_SIZE_MAX, STRANGERS_SIZE_MAX, Asked, RpcSession, pack
 
 pytestmark = pytest.mark.real_time
 
@@ -20,7 +20,7 @@ ARRAY = b"\xdc\x10\x00"  # of 4096 elements
 HANDSHAKE = pack({"Command": "handshake", "Seq": 0}) + pack({"Version": 1})
 
 
-def size_taken(session: Session, piece: bytes) -> int:
+def size_taken(session: RpcSession, piece: bytes) -> int:
     """Return how many bytes of one request a session takes before it ends, 100 MB at most."""
     taken = 0
     while not session.over and taken < 100_000_000:
@@ -35,7 +35,7 @@ def size_taken(session: Session, piece: bytes) -> int:
 
 def test_a_request_of_many_values_is_bounded_by_its_bytes() -> None:
     """What the unpacker has begun to build it keeps, and does not count."""
-    session = Session()
+    session = RpcSession()
     session.receive(HANDSHAKE + ARRAY)
     session.next_request()
 
@@ -45,7 +45,7 @@ def test_a_request_of_many_values_is_bounded_by_its_bytes() -> None:
 
 @pytest.mark.parametrize("begin", [b"", HANDSHAKE], ids=["no handshake", "no key"])
 def test_an_unauthenticated_client_has_a_lower_size_limit(begin: bytes) -> None:
-    session = Session("secret")
+    session = RpcSession("secret")
     session.receive(begin + ARRAY)
     session.next_request()
 
@@ -53,7 +53,7 @@ def test_an_unauthenticated_client_has_a_lower_size_limit(begin: bytes) -> None:
 
 
 def test_consecutive_requests_do_not_count_as_one_large_request() -> None:
-    session = Session()
+    session = RpcSession()
     session.receive(HANDSHAKE)
     session.next_request()
     one = pack({"Command": "event", "Seq": 1}) + pack({"Name": "x", "Payload": bytes(100_000)})

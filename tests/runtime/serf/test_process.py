@@ -20,7 +20,7 @@ from memberlist import parse_address
 from shoal.serf.commands import ENDING_MAX
 from shoal.serf.requests import COMMANDS
 from shoal.serf.rpc import WAITING_MAX, Client
-from shoal.serf.session import Session, pack
+from shoal.serf.session import RpcSession, pack
 from tests.interop.rpc_client import Listener, RpcClient
 from tests.support.ports import free_place
 from tests.support.waiting import wait_until
@@ -339,7 +339,7 @@ class Clogged(asyncio.StreamWriter):
 def test_records_for_a_client_that_does_not_read_are_dropped(waiting: int, is_sent: bool) -> None:
     writer = Clogged(waiting)
 
-    sent = Client(Session(), writer, "them").record(1, {"Log": "line"})
+    sent = Client(RpcSession(), writer, "them").record(1, {"Log": "line"})
 
     assert sent is is_sent
     assert bool(writer.written) is is_sent

@@ -269,7 +269,7 @@ def test_check_kept_waits_for_values_accepted_late_in_the_run() -> None:
         shipped = cluster.found(r"ships (\d+)")
         assert shipped == ["0"]
         with pytest.raises(AssertionError, match="lost: 1"):
-            await cluster.check_kept(r"accepts (\d+)", among=shipped, within=0.0)
+            await cluster.check_kept(r"accepts (\d+)", among=shipped, timeout=0.0)
         for among in (done, shipped, cluster.found(r"ships (\d+)( late)?")):
             await cluster.check_kept(r"accepts (\d+)", among=among)
         assert done == [0, 1]

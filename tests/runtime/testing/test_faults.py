@@ -335,7 +335,7 @@ def test_copies_that_differ_are_found() -> None:
         await cluster.check_copies()
         replica = cluster._world.network.machines["n1"].store.replica
         replica.sessions = type(replica.sessions)()  # one server has forgotten them
-        await cluster.check_copies(within=1.0)
+        await cluster.check_copies(timeout=1.0)
 
     with pytest.raises(Failed) as failed:
         play(test, 1, NAMES)

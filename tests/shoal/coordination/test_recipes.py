@@ -519,7 +519,7 @@ async def test_concurrent_increments_cost_one_write_each(node):
             clients.append(await stack.enter_async_context(other))
             await other.put("warm-up", b"")
         await node.put("orders", b"100")
-        store = node.core.machine.store.replica.store
+        store = node._core.machine.store.replica.store
         before = store.applied_index  # counts commands, also those that share a log entry
         numbers = await asyncio.gather(*(each.increment("orders") for each in clients * 8))
         assert store.applied_index - before == 40
@@ -528,7 +528,7 @@ async def test_concurrent_increments_cost_one_write_each(node):
 
 @simulated
 async def test_increments_are_exact_on_a_store_without_the_command(node):
-    store = node.core.machine.store.replica.store
+    store = node._core.machine.store.replica.store
     store._state.reconfigure(Config())
     numbers = await asyncio.gather(*(node.increment("orders", -2) for _ in range(10)))
     assert sorted(numbers) == list(range(-20, 0, 2))

@@ -10,7 +10,6 @@ import kvstore as kv
 import shoal.sync
 from raft import Config
 from raft.statemachine import MemoryStorage
-from shoal.coordination.lock import make_lock
 from shoal.drivers import RaftDriver
 
 pytestmark = pytest.mark.real_time
@@ -231,7 +230,7 @@ def blocking():
 
 def take_and_lose(store, lock):
     lock.acquire()
-    store.call(lose, store._service, make_lock(shoal.Lock, lock._resource))
+    store.call(lose, store._service, shoal.Lock(lock._resource))
 
 
 @each_recipe

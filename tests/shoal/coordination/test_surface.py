@@ -1,10 +1,7 @@
 """The asyncio and blocking classes have the same API, visible to `help()` and editors."""
 
-import asyncio
 import inspect
 import pickle
-import pydoc
-import re
 import sys
 from pathlib import Path
 
@@ -14,17 +11,14 @@ import pytest
 import raft
 import shoal
 import shoal.sync
-from kvstore import Get, Put, decode_result, encode_command
+from kvstore import Get
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.settings import NodeSettings
-from shoal.node.wire.messages import RequestKind
-from tests.support.nodes import node, play
 
 pytestmark = pytest.mark.real_time
 
 NAMES = [name for name in shoal.sync.__all__ if name != "timeout"]
-INTERNAL = {"ask", "change", "core", "look", "original", "run", "run_core", "ask_core"}
 
 
 def public(cls):
@@ -33,7 +27,7 @@ def public(cls):
 
 def parameters(function):
     found = inspect.signature(function).parameters.values()
-    return [(each.name, each.kind, each.default) for each in found if each.name != "aliases"]
+    return [(each.name, each.kind, each.default) for each in found]
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -68,15 +62,6 @@ def test_the_public_classes_pass_on_every_argument_of_the_core(name, core):
             assert parameters(member) == parameters(getattr(core, key)), key
 
 
-@pytest.mark.parametrize("cls", [shoal.Member, shoal.Node, shoal.sync.Member, shoal.sync.Node])
-def test_help_shows_no_former_or_internal_name(cls):
-    text = pydoc.render_doc(cls, renderer=pydoc.plaintext)
-
-    assert not INTERNAL & {*re.findall(r"^ \|  (?:async )?(\w+)(?:\(|$)", text, re.MULTILINE)}
-    assert not INTERNAL & {*dir(cls("n1"))}
-    assert not re.search(r"patience|within:", text)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("module", ["shoal", "shoal.sync"])
 def test_an_editor_sees_signatures_and_docstrings(module, monkeypatch):
@@ -100,28 +85,6 @@ def test_an_editor_sees_signatures_and_docstrings(module, monkeypatch):
         assert names == [each for each, *_ in parameters(expected[name])[1:]]
         assert offered[name].docstring(raw=True) == inspect.getdoc(expected[name])
     assert "acquire" in {each.name for each in script("Node('n1').lock('a').").complete()}
-
-
-@pytest.mark.slow
-def test_the_former_names_still_work(tmp_path):
-    async def story():
-        async with node("n1", tmp_path, patience=20.0) as one:
-            written = decode_result(await one.change(encode_command(Put("a", b"1"))))
-            found = decode_result(await one.ask(encode_command(Get("a")), kind=RequestKind.READ))
-            assert found.entry == written.entry
-            assert await one.wait(Get("a"), found.index, within=0.01) == found
-            assert one.look(lambda core: core.name) == one.core.name == "n1"
-            lock, lost = shoal.Lock(one, "job", 5.0, None), asyncio.Event()
-            await lock.take(lost.set)
-            await one.delete("job")
-            await lost.wait()
-            with pytest.raises(shoal.LockLost):
-                await lock.release(within=1.0)
-
-    play(story)
-    assert shoal.sync.Node("n1", patience=7.0).original.settings.timeout == 7.0
-    with pytest.raises(TypeError, match="pass only timeout="):
-        shoal.Node("n1", patience=1.0, timeout=2.0)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +148,7 @@ def test_an_invalid_argument_is_refused_at_the_call(module, call):
 
 def test_a_raft_configuration_keeps_the_limit_on_the_size_of_entries():
     def limit(config):
-        return shoal.Node("n1", consensus=config).core.settings.consensus.payload_size_max
+        return shoal.Node("n1", consensus=config)._core.settings.consensus.payload_size_max
 
     assert limit(raft.Config(election_timeout=2.0)) == limit(None)
     assert limit(raft.Config(payload_size_max=5_000_000)) == 5_000_000

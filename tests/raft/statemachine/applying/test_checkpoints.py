@@ -8,7 +8,7 @@ import pytest
 from attrs import evolve
 
 from raft import Configuration, Entries, HardState, Snapshot, Stored, StoredInvalid
-from raft.sessions import Close, Register, Session, encode_request
+from raft.sessions import ClientSession, Close, Register, encode_request
 from raft.statemachine import Applier, InlineStateMachine, ReplicatedStateMachine, Task, pump
 from raft.statemachine.replicated.state import read_header
 from raft.testing import SimulatedDisk
@@ -59,7 +59,8 @@ class Single:
 
     def sessions(self, count):
         return [
-            Session(each.session) for each in self.execute(*[encode_request(Register())] * count)
+            ClientSession(each.session)
+            for each in self.execute(*[encode_request(Register())] * count)
         ]
 
     def stored(self):
