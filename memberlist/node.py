@@ -13,7 +13,6 @@ import ipaddress
 from enum import IntEnum
 from functools import lru_cache
 from typing import TypeAlias
-from warnings import warn
 
 from memberlist.errors import DecodeError
 
@@ -239,12 +238,7 @@ def parse_address(text: str, port: int) -> Address:
     Raises:
         ValueError: `text` cannot be parsed, for example because the host is missing or the port is
             not a number from 1 to 65535. A host that is a number from 1024 to 65535 is also
-            rejected, because it is probably a port. So is a comma-separated list of addresses,
-            unless the last address has a name.
-
-    Warns:
-        UserWarning: `text` is a comma-separated list whose last address has a name. Only that
-            address is returned.
+            rejected, because it is probably a port. So is a comma-separated list of addresses.
 
     >>> parse_address("web1/[::1]:7000", 7946), parse_address("10.0.0.5", 7946)
     (('::1', 7000), ('10.0.0.5', 7946))
@@ -263,12 +257,10 @@ def parse_address(text: str, port: int) -> Address:
         host, digits = rest, ""
     if not host:
         raise ValueError(f"the address {text!r} has no host")
-    if "," in host:
-        raise ValueError(f"expected a single address, but {text!r} contains a comma")
     # A name may contain a comma, but a comma after an address separates the items of a list.
     before_comma = name.rpartition(",")[0]
-    if "/" in before_comma or is_ip(before_comma.split(",")[0].partition(":")[0]):
-        warn(f"expected a single address, so only the last one in {text!r} is used", stacklevel=2)
+    if "," in host or "/" in before_comma or is_ip(before_comma.split(",")[0].partition(":")[0]):
+        raise ValueError(f"expected a single address, but {text!r} contains a comma")
     # The resolver parses the host "0" as 0.0.0.0, as the user intends. It would also parse a lone
     # port such as "7946" as 0.0.31.10.
     if host.isdecimal() and 1023 < int(host) < 65536:

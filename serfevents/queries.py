@@ -13,7 +13,6 @@ Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 from __future__ import annotations
 
 import math
-import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
@@ -50,22 +49,6 @@ _UNEXPECTED_MAX: Final = 64
 _FINISHED_MAX: Final = 1024
 
 _QUERY: Final = Kind.QUERY
-
-
-class _NoFilter(tuple[str, ...]):
-    """The type of `NO_FILTER`, the default value of the argument `nodes` of `SerfEvents.query`.
-
-    The separate type distinguishes the default from an empty tuple that the caller passes. Both
-    values select every member, but `query` issues a `FutureWarning` if the caller passes an empty
-    tuple.
-    """
-
-    __slots__ = ()
-
-
-#: The default of the `nodes` argument of `SerfEvents.query`. Like None, this value selects every
-#: member.
-NO_FILTER: Final = _NoFilter()
 
 
 def default_query_timeout(members: int, gossip_interval: float, mult: int) -> float:
@@ -434,22 +417,15 @@ def check_filter_arguments(nodes: Iterable[str] | None, tags: Mapping[str, str])
     """Validate a query's filters; return the names in `nodes`, if there are any."""
     check_tags(tags)
     if empty := [tag for tag, expression in tags.items() if not expression]:
-        warnings.warn(
+        raise ValueError(
             f"the empty expression for tag {empty[0]!r} matches every member: omit the tag to "
-            "query all members, or use '^$' to match an empty or missing tag",
-            FutureWarning,
-            stacklevel=3,
+            "query all members, or use '^$' to match an empty or missing tag"
         )
-    if nodes is None or nodes is NO_FILTER:
+    if nodes is None:
         return ()
     if isinstance(nodes, str) or not isinstance(nodes, Iterable):
         raise TypeError(f"nodes must be a list of names, not {nodes!r}")
     names = tuple(check_text(name, "each element of nodes") for name in nodes)
     if not names:
-        warnings.warn(
-            "`nodes` is empty, so the query is sent to every member: if that is intended, pass "
-            "nodes=None",
-            FutureWarning,
-            stacklevel=3,
-        )
+        raise ValueError("nodes is empty: pass at least one name, or None to query every member")
     return names

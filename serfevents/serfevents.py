@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from random import Random
 from typing import Any, Final, NoReturn, TypeVar
-from warnings import warn
 
 from attrs import asdict
 
@@ -58,7 +57,6 @@ from serfevents.outputs import (
 )
 from serfevents.queries import (
     INTERNAL_PREFIX,
-    NO_FILTER,
     PING,
     QUERY_VERSION,
     Queries,
@@ -567,26 +565,17 @@ class SerfEvents:
         if self._core.broadcast_finished(number) and is_running:
             self._departure.broadcast_finished(number)
 
-    def join_begun(
-        self, now: float, *, ignore_old: bool | None = None, retry: bool = False
-    ) -> None:
+    def join_begun(self, now: float, *, ignore_old: bool, retry: bool = False) -> None:
         """Report that memberlist's `join` was called.
 
         Args:
             now: The current time.
             ignore_old: Whether to skip the earlier user events of a cluster that is new to this
                 member. A join within its own cluster skips nothing. The option applies until the
-                next `join_begun`. Omitting it means False, and issues a `DeprecationWarning`.
+                next `join_begun`.
             retry: Whether this join repeats the previous one. The events since the first attempt
                 are then not old.
         """
-        if ignore_old is None:
-            warn(
-                "without `ignore_old`, a join delivers the cluster's old events: pass"
-                " ignore_old=True to skip them, as SerfAgent does, or False to replay them",
-                DeprecationWarning,
-                stacklevel=2,
-            )
         if self._enter(now):
             self._history.join_begun(retry=retry)
             self._events.set_replay(replay=not ignore_old)
@@ -656,7 +645,7 @@ class SerfEvents:
         payload: bytes,
         now: float,
         *,
-        nodes: Iterable[str] | None = NO_FILTER,
+        nodes: Iterable[str] | None = None,
         tags: Mapping[str, str] = {},
         ack: bool = False,
         relay_factor: int = 0,
@@ -674,8 +663,7 @@ class SerfEvents:
                 `_serf_ping` to their application, but they acknowledge it if `ack` is true.
             payload: Application-defined data that is delivered with the query.
             now: The current time.
-            nodes: Names of the members to query; None for all members. An empty collection also
-                selects all members, as in Serf, and causes a `FutureWarning`.
+            nodes: Names of the members to query; None for all members.
             tags: Regular expressions (RE2 syntax, unanchored) by tag name. A member is selected
                 only if each of these tags matches its expression. A missing tag is matched as an
                 empty string.
@@ -691,6 +679,7 @@ class SerfEvents:
         Raises:
             PayloadTooLarge: The encoded query exceeds `config.query_size_limit`.
             QueueFull: `config.open_queries_max` queries await responses, or too many are in flight.
+            ValueError: `nodes` or a tag's expression is empty, which would select every member.
         """
         self._require_running()
         check_text(name, "name")

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from enum import StrEnum
-from functools import wraps
-from typing import Final, Literal, TypeAlias, TypeVar, cast
+from typing import Final, Literal, TypeAlias
 
 import attrs
 
@@ -27,14 +25,12 @@ TIME_MAX: Final = 1e12
 
 
 class Unrestricted(StrEnum):
-    """Special values of `actor` that bypass access control.
+    """The value of `actor` that bypasses access control.
 
-    Only the enum members bypass access control. A plain `str` with the same value is treated as the
-    accessor ID of an ACL token.
+    A plain `str` with the same value is treated as the accessor ID of an ACL token.
     """
 
     UNRESTRICTED = "unrestricted"
-    OMITTED = "omitted"
 
     def __repr__(self) -> str:
         return self.name
@@ -47,21 +43,6 @@ The value is intended for the application's internal watches.
 """
 
 Actor: TypeAlias = str | None
-
-CallableT = TypeVar("CallableT", bound=Callable[..., object])
-
-
-def omitted_actor_is_unrestricted(function: CallableT) -> CallableT:
-    """Decorate a function so that a call without an `actor` argument bypasses access control.
-
-    Calling the function without `actor` is deprecated.
-    """
-
-    @wraps(function)
-    def call(*args: object, actor: Actor = Unrestricted.OMITTED, **kwargs: object) -> object:
-        return function(*args, actor=actor, **kwargs)
-
-    return cast("CallableT", call)
 
 
 @attrs.frozen(kw_only=True)
@@ -96,9 +77,7 @@ class WatchSpec:
             interval must be positive; None disables these periodic batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. A batch omits
             the keys that the token may not read when it is polled. None selects the anonymous
-            token, as in `Store.query`, and `UNRESTRICTED` permits all keys. Always pass
-            `actor`: although the signature shows None, omitting it means `UNRESTRICTED`. That is
-            deprecated, and `Watches.watch` warns of it if access control is enabled.
+            token, as in `Store.query`, and `UNRESTRICTED` permits all keys.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.
@@ -154,9 +133,6 @@ class WatchSpec:
             return first_of(self.prefix), prefix_end(self.prefix)
         assert self.start is not None
         return first_of(self.start), self.end
-
-
-WatchSpec.__init__ = omitted_actor_is_unrestricted(WatchSpec.__init__)  # type: ignore[method-assign]
 
 
 def _check_selected(spec: WatchSpec) -> None:

@@ -27,7 +27,6 @@ from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from math import inf, nextafter
 from typing import Final, TypeAlias
-from warnings import warn
 
 from kvstore.acl.rules import Level
 from kvstore.applying.mistakes import check_types
@@ -51,7 +50,6 @@ from kvstore.watches.values import (
     check_visible,
     check_whole,
     is_hidden,
-    omitted_actor_is_unrestricted,
 )
 from kvstore.watches.wait import Query, Wait, selected_by
 
@@ -207,7 +205,6 @@ class Watches(NoShallowCopy):
         """
         if type(spec) is not WatchSpec:
             raise TypeError(f"spec must be a WatchSpec, not {type(spec).__name__}")
-        self._warn_if_omitted(spec.actor, stacklevel=3)
         check_seconds("now", now)
         id_ = self._claim(id)
         self._now = max(self._now, now)
@@ -227,7 +224,6 @@ class Watches(NoShallowCopy):
             self._arm(id_, self._now + spec.progress_interval)
         return id_
 
-    @omitted_actor_is_unrestricted
     def wait(
         self,
         query: Query,
@@ -256,8 +252,7 @@ class Watches(NoShallowCopy):
                 None for no timeout.
             actor: The accessor ID of the ACL token whose permissions apply, as in `WatchSpec`. If
                 the token may not run the query at all, the query completes immediately and its
-                result is a `Refusal`. Always pass it: although the signature shows None, omitting
-                it means `UNRESTRICTED`, and is deprecated.
+                result is a `Refusal`.
             id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
@@ -278,7 +273,6 @@ class Watches(NoShallowCopy):
             if timeout < 0:
                 raise ValueError(f"timeout must be 0 or more, not {timeout}")
         check_visible(spec, actor)
-        self._warn_if_omitted(actor, stacklevel=4)
         id_ = self._claim(id)
         self._now = max(self._now, now)
         self._distribute()
@@ -434,15 +428,6 @@ class Watches(NoShallowCopy):
         self._drop_stale()
 
     # --- internals
-
-    def _warn_if_omitted(self, actor: Actor, *, stacklevel: int) -> None:
-        if actor is Unrestricted.OMITTED and self._store.state.guarded:
-            warn(
-                "access control is enabled, and a watch without `actor` may read every key: pass "
-                "a token's accessor id, None for the anonymous token, or kvstore.UNRESTRICTED",
-                DeprecationWarning,
-                stacklevel=stacklevel,
-            )
 
     def _check_own(self, change: Change) -> None:
         """Raise ValueError if a command was applied to a store other than the watched store.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Final
 
 from shoal.parsing.durations import milliseconds
@@ -56,12 +55,10 @@ def delay_ms(delay: float) -> int:
     return 0 if has_passed else milliseconds("delay", delay)
 
 
-def check_deletion(prefix: str | None, *, everything: bool) -> bool:
-    """Validate the arguments of `delete_all`; return True if every key would be deleted."""
+def check_deletion(prefix: str | None, *, everything: bool) -> None:
+    """Validate the arguments of `delete_all`."""
     if everything:
         if prefix:
             raise ValueError("pass either a prefix or everything=True")
     elif not check_text("prefix", prefix):
-        text = "an empty prefix deletes every key: pass everything=True if that is intended"
-        warnings.warn(text, FutureWarning, stacklevel=3)
-    return not prefix
+        raise ValueError("an empty prefix would delete every key: pass everything=True for that")

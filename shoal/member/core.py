@@ -34,7 +34,6 @@ from serfevents import (
     SerfEventsError,
     UserEventReceived,
 )
-from serfevents.queries import NO_FILTER
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again, describe_os_error
 from shoal.member.application import Application
@@ -45,7 +44,6 @@ from shoal.member.options import (
     Profile,
     check_limits,
     check_name,
-    check_nodes,
     check_tags,
     check_timeout,
     gossip_config,
@@ -509,7 +507,7 @@ class MemberCore(Running):
         name: str,
         payload: bytes = b"",
         *,
-        nodes: Iterable[str] | None = NO_FILTER,
+        nodes: Iterable[str] | None = None,
         tags: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> QueryResponses:
@@ -531,7 +529,6 @@ class MemberCore(Running):
             ValueError: `nodes` is empty.
         """
         check_timeout(timeout)
-        nodes = check_nodes(nodes)
         number = self._call(
             self.machine.query, name, payload, nodes=nodes, tags=tags or {}, timeout=timeout
         )

@@ -16,7 +16,6 @@ import serfevents
 from memberlist import Address
 from serfevents import Member as Peer
 from serfevents import QueryReceived
-from serfevents.queries import NO_FILTER
 from shoal import timeouts
 from shoal.engine import backend
 from shoal.engine.backend import Engine
@@ -423,7 +422,7 @@ class Member(ProcessBound):
         name: str,
         payload: bytes = b"",
         *,
-        nodes: Iterable[str] | None = NO_FILTER,
+        nodes: Iterable[str] | None = None,
         tags: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> QueryResponses:

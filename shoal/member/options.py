@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from ipaddress import ip_address
 from os import PathLike
 from pathlib import Path
@@ -13,7 +13,6 @@ from typing import Literal, TypeAlias
 import memberlist
 import serfevents
 from memberlist import Address, parse_address
-from serfevents.queries import NO_FILTER
 from shoal.member.seeds import DEFAULT_PORT
 from shoal.serf.settings import PROFILES
 
@@ -79,18 +78,6 @@ def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
         if not isinstance(name, str) or not isinstance(value, str):
             raise TypeError(f"tags must be a mapping of str to str, not {name!r}: {value!r}")
     return tags
-
-
-def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
-    """Return a query's `nodes` filter: the names of the members to query.
-
-    An empty filter is rejected, because the protocol would treat it as selecting every member.
-    """
-    if nodes is NO_FILTER or isinstance(nodes, str) or not isinstance(nodes, Iterable):
-        return nodes  # No filter, or a wrong type that the state machine reports.
-    if not (names := tuple(nodes)):
-        raise ValueError("nodes is empty: pass at least one name, or None to query all members")
-    return names
 
 
 def read_directory(directory: str | PathLike[str] | None) -> Path | None:

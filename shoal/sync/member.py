@@ -11,7 +11,6 @@ import serfevents
 from memberlist import Address
 from serfevents import Member as Peer
 from serfevents import QueryAnswered, QueryFinished, QueryReceived
-from serfevents.queries import NO_FILTER
 from shoal.member import member
 from shoal.member.core import EVENTS_MAX
 from shoal.member.options import Profile, check_tags
@@ -249,7 +248,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         name: str,
         payload: bytes = b"",
         *,
-        nodes: Iterable[str] | None = NO_FILTER,
+        nodes: Iterable[str] | None = None,
         tags: Mapping[str, str] | None = None,
         timeout: float | None = None,
     ) -> Responses:

@@ -9,7 +9,6 @@ from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Range,
 from kvstore.entry import Entry
 from kvstore.results import OkT, Result, ResultOf, TxnOk
 from shoal.coordination import coordinator
-from shoal.coordination.arguments import check_deletion
 from shoal.coordination.retry import RetryPolicy
 from shoal.sync.blocking import BlockingWrapper
 from shoal.sync.lock import Lock, Semaphore
@@ -88,7 +87,6 @@ class Coordinator(BlockingWrapper[_Original]):
             prefix: The prefix.
             everything: Delete every key in the store. Pass this argument instead of `prefix`.
         """
-        everything = check_deletion(prefix, everything=everything)
         return self._run(self._original.delete_all(prefix, everything=everything))
 
     def list(self, prefix: str = "", *, stale: bool = False) -> Sequence[Entry]:

@@ -202,10 +202,8 @@ def test_key_rules_do_not_open_hidden_keys_to_an_anonymous_watch():
     assert seen_by(store, "\0catalog/node", actor=None) == (False, False)
 
 
-def test_an_omitted_actor_still_reads_everything_but_warns(guarded):
-    with pytest.warns(DeprecationWarning, match="UNRESTRICTED") as caught:
-        assert seen_by(guarded, "db/password") == (True, True)
-    assert [warning.filename for warning in caught] == [__file__] * 2
+def test_an_omitted_actor_is_the_anonymous_token(guarded):
+    assert seen_by(guarded, "db/password") == (False, False)
 
 
 # --- truth values

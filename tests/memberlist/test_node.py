@@ -125,13 +125,8 @@ def test_an_invalid_address_is_rejected_with_a_reason(text: str, complaint: str)
 
 
 @pytest.mark.parametrize(
-    ("text", "address"),
-    [
-        ("web1/a:7000,web2/b:7000", ("b", 7000)),
-        ("web1/[::1]:7000, web2/[::2]:7000", ("::2", 7000)),
-        ("10.0.0.5:7000,web2/b", ("b", 7946)),
-    ],
+    "text", ["web1/a:7000,web2/b:7000", "web1/[::1]:7000, web2/[::2]:7000", "10.0.0.5:7000,web2/b"]
 )
-def test_a_list_of_named_addresses_causes_a_warning(text, address):
-    with pytest.warns(UserWarning, match="only the last one"):
-        assert parse_address(text, 7946) == address
+def test_a_list_of_named_addresses_is_rejected(text):
+    with pytest.raises(ValueError, match="contains a comma"):
+        parse_address(text, 7946)

@@ -168,14 +168,13 @@ def test_a_query_that_another_member_received_cannot_be_answered():
 
 
 @pytest.mark.parametrize("filters", [{"nodes": []}, {"nodes": iter(())}, {"tags": {"role": ""}}])
-def test_an_empty_filter_warns_that_it_selects_every_member(filters):
+def test_an_empty_filter_is_rejected(filters):
     a = machine("a")
 
-    with pytest.warns(FutureWarning, match="every member") as caught:
+    with pytest.raises(ValueError, match="every member"):
         a.query("restart", b"", 0.0, **filters)
 
-    assert caught[0].filename == __file__
-    assert outputs_of(a, QueryReceived)
+    assert not outputs_of(a, QueryReceived)
 
 
 # --- members that are addressed by name

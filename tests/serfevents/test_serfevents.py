@@ -1,7 +1,6 @@
 """The life cycle of `SerfEvents`, from construction to shutdown."""
 
 import random
-from random import Random
 from typing import Any
 
 import pytest
@@ -634,9 +633,3 @@ def test_events_are_merged_even_if_the_member_clock_of_the_state_is_rejected() -
 
     rejected, delivered = drain(a)
     assert (rejected.reason, delivered.name) == ("ltime-too-far", "x")
-
-
-def test_a_join_that_replays_old_events_by_default_warns():
-    machine = SerfEvents("a", None, rng=Random(1), now=0.0)
-    with pytest.warns(DeprecationWarning, match="ignore_old=True"):
-        machine.join_begun(0.0)

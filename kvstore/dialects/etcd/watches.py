@@ -27,7 +27,7 @@ from kvstore.dialects.etcd.messages import FilterType, WatchCreateRequest, Watch
 from kvstore.steps import Steps, complete
 from kvstore.store import Store
 from kvstore.watches.cursor import SCAN
-from kvstore.watches.values import TIME_MAX, WatchBatch, WatchSpec
+from kvstore.watches.values import TIME_MAX, UNRESTRICTED, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 
 #: Maximum number of revisions in one response while a watch catches up.
@@ -419,6 +419,7 @@ class WatchStream(NoShallowCopy):
             previous=request.prev_kv,
             pending_max=PENDING_MAX,
             progress_interval=self._progress_interval if request.progress_notify else None,
+            actor=UNRESTRICTED,
         )
 
     def _take(self) -> bool:

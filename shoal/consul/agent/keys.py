@@ -166,14 +166,6 @@ def tagged(name: str) -> Callable[[Any], dict[str, str]]:
     return address
 
 
-def is_true(value: Any) -> bool:
-    """Parse a boolean without rejecting invalid values, for backward compatibility.
-
-    "true", "t" and "1" are true, ignoring case. Every other value is false.
-    """
-    return str(value).lower() in {"true", "t", "1"}
-
-
 def is_given(value: Any) -> bool:
     """Parse a string setting as an on/off switch: return whether the string is non-empty.
 
@@ -304,7 +296,7 @@ KEYS: Final = (
     Key("acl.default_policy", "acl_default_policy", one_of("allow", "deny")),
     Key("acl.down_policy", "acl_down_policy", DOWN_POLICY),
     Key("acl.enable_key_list_policy", "acl_key_list_policy", read_flag),
-    Key("acl.enable_token_persistence", "acl_token_persistence", is_true),
+    Key("acl.enable_token_persistence", "acl_token_persistence", read_flag),
     Key("acl.tokens", "acl_tokens", any_tokens),
     Key("acl_datacenter", "acl_enabled", is_given),
     Key("acl_default_policy", "acl_default_policy", one_of("allow", "deny")),

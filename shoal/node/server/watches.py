@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 from kvstore.change import Event
 from kvstore.codec.codec import encode_result, read_command
 from kvstore.results import GetOk
-from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
+from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 from shoal.node.state.replica import ANSWER_BYTES_MAX
 from shoal.node.wire.responses import Answer, Done, Oversized, Refused, Retry
@@ -194,6 +194,7 @@ class PendingWatches:
                 from_revision=place.revision,
                 may_lag=True,
                 progress_interval=timeout,
+                actor=UNRESTRICTED,
             )
         except ValueError as error:
             self._loop.call_soon(reply, Refused(str(error)))

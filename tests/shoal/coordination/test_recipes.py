@@ -761,11 +761,10 @@ async def test_conditions_and_the_deletion_of_everything(node):
     holding = [txn.missing("b"), txn.value_is("a", b"1"), txn.revision_is("a", entry.mod_revision)]
     assert (await node.transact(txn.get("a"), when=holding)).results[0].entry == entry
     assert not await node.transact(txn.delete_all("a"), when=[txn.missing("a")])
-    for arguments in ({}, {"prefix": None}, {"prefix": "a", "everything": True}):
+    for arguments in ({}, {"prefix": ""}, {"prefix": None}, {"prefix": "a", "everything": True}):
         with pytest.raises((TypeError, ValueError), match="prefix"):
             await node.delete_all(**arguments)
-    with pytest.warns(FutureWarning, match="everything=True"):
-        assert await node.delete_all("") == 1
+    assert await node.delete_all(everything=True) == 1
 
 
 def test_a_call_without_a_quorum_names_the_missing_servers():
