@@ -9,7 +9,6 @@ import asyncio
 import gc
 import sys
 import threading
-from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import copy_context
 
@@ -20,7 +19,6 @@ from sortedcontainers import SortedList
 from kvstore.state.tree import Records
 from shoal import platforms, timeouts
 from shoal.cancellation import handled_exceptions
-from shoal.compat import long_holds
 from shoal.coordination import signals
 from shoal.engine.loop import Loop
 from tests.support.loops import on_both_loops
@@ -109,58 +107,6 @@ def test_a_private_field_of_a_thread_is_the_context_in_which_it_runs(monkeypatch
     thread.join()
 
     assert seen == [True, False]
-
-
-def test_the_collector_lists_a_future_by_its_class_unless_it_is_frozen():
-    class Listed(Future):
-        pass
-
-    future = Listed()
-    assert any(each is future for each in gc.get_referrers(Listed))
-    gc.freeze()
-    assert not any(each is future for each in gc.get_referrers(Listed))
-
-
-def test_a_threadsafe_future_leads_to_its_task_and_shows_its_waiters():
-    async def work():
-        tasks.append(asyncio.current_task())
-        started.set()
-        await finish.wait()
-
-    async def main():
-        future = asyncio.run_coroutine_threadsafe(work(), asyncio.get_running_loop())
-        await started.wait()
-        assert long_holds._is_working(future, tasks)
-        assert not long_holds._is_working(future, ())
-        waiter = asyncio.create_task(asyncio.to_thread(future.result))
-        try:
-            async with asyncio.timeout(20):
-                while long_holds._is_working(future, tasks):  # noqa: ASYNC110
-                    await asyncio.sleep(0.001)
-        finally:
-            finish.set()
-            await waiter
-
-    tasks, started, finish = [], asyncio.Event(), asyncio.Event()
-    asyncio.run(main())
-
-
-def test_a_thread_of_anyio_is_found_and_counts_only_while_it_works():
-    def work():
-        thread = threading.current_thread()
-        return thread, thread in long_holds._find_work([hold])
-
-    async def main():
-        thread, is_found = await anyio.to_thread.run_sync(work)
-        assert is_found
-        async with asyncio.timeout(20):
-            while long_holds._is_working(thread, ()):  # noqa: ASYNC110
-                await asyncio.sleep(0.001)
-        assert thread.is_alive()
-
-    hold = long_holds.Acquisition.__new__(long_holds.Acquisition)
-    hold.owner = None
-    asyncio.run(main())
 
 
 def test_anyio_records_exactly_the_tasks_that_are_in_its_scopes():

@@ -88,12 +88,6 @@ async def test_interrupted(one, two):
     assert await handover(lock(two)) == EXPIRED
 
 
-@on_followers()
-async def test_long(one, two):
-    await interrupted(inside(one.lock("it", ttl=31)))
-    assert await handover(lock(two)) == RELEASED
-
-
 def replaced():
     error = OSError("the cleanup has failed")
     error.__context__ = KeyboardInterrupt()

@@ -1,1 +1,0 @@
-"""Names and behaviour of earlier releases that programs may still rely on."""
