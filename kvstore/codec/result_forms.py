@@ -2,8 +2,7 @@
 
 This module defines format version 1 of the results. The compatibility rules are the same as for the
 encoding of commands. A kind number identifies a result class. Kind numbers are never reused, fields
-never change position, and a new field is appended with a default. A new refusal declares its
-feature level with `since=`, so that a server can withhold it from an older client.
+never change position, and a new field is appended with a default.
 """
 
 from __future__ import annotations

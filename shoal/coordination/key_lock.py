@@ -78,7 +78,7 @@ _NEXT_BYTES_MAX: Final = 1024
 
 #: Maximum number of consecutive times that a holder passes the lock directly to the next waiter.
 #: The count is stored in the `flags` of the holder's wait queue key. At the limit, the holder
-#: unlocks the key instead, so that version 0.1 clients do not starve.
+#: unlocks the key instead, so that clients that only lock the key do not starve.
 HANDOFFS_MAX: Final = 15
 
 #: The maximum size of `Backend.bare_locks`.
@@ -487,7 +487,7 @@ async def sweep_lock_keys(store: Backend) -> bool:
 
     Acquiring a lock creates a key with the lock's name if no such key exists. This function deletes
     those keys once their wait queues are empty. A key is kept if a client has written a value to
-    it, or if the key is still locked, for example by a version 0.1 client.
+    it, or if the key is still locked, for example by a client that only locks the key.
 
     Return False if this call found any lock key with an empty wait queue. The caller then sweeps
     again later, in case such a key was still locked. Otherwise return True.

@@ -19,7 +19,7 @@ _LOGGER: Final = logging.getLogger("shoal.raft")
 #: Minimum seconds between two warnings about a change of cluster.
 _REPEAT_INTERVAL: Final = 60.0
 _NO_BATCHES: Final = (
-    "%r does not accept batches, which need a `RaftDriver` of Shoal 1.3 or later: the client sends"
+    "%r does not accept batches, which need a `RaftDriver`: the client sends"
     " each command in its own call, and tries batches again each minute"
 )
 

@@ -43,7 +43,6 @@ from shoal.node.cluster.outputs import (
     ClusterForeign,
     DirectoryCopied,
     SaveBootstrapState,
-    ServerTooOld,
 )
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.parts import Resources, Server
@@ -456,9 +455,6 @@ class NodeCore(CoordinationAPI, MemberCore):
             case ClusterForeign(name, cluster, relation):
                 text, what = "%s: %s belongs to %s (%s): %s", relation.description
                 LOGGER.error(text, self.name, name, what, cluster, _ADVICE[relation])
-            case ServerTooOld(name):
-                text = "%s: %s runs Shoal 0.3 or earlier and cannot join this cluster: upgrade it"
-                LOGGER.error(text, self.name, name)
             case DirectoryCopied(name, was_first):
                 text = "%s: %s runs on a copy of this data directory, so this server %s: %s"
                 advice = "stop one of the two servers, and restart it with an empty directory"

@@ -100,8 +100,7 @@ class EmbeddedNode(NodeApplication):
         if store is None or store.replica.version != INITIAL or store.machine.control.is_held:
             return False
         return not store.machine.problem and all(
-            id_ in servers and servers[id_].is_alive and servers[id_].server.has_versions
-            for id_ in store.raft.configuration.members
+            id_ in servers and servers[id_].is_alive for id_ in store.raft.configuration.members
         )
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float | None = None) -> bool:

@@ -37,9 +37,6 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The gossip tags that HashiCorp Consul lacks. Only agents of Shoal 0.4 send the last two.
-_OUR_TAGS: Final = frozenset({TAG, "ft_cr", "shoal_tls"})
-
 
 class ConsulNode(GossipKeys, EmbeddedNode):
     """The Shoal node through which a Consul agent participates in the LAN gossip pool.
@@ -201,7 +198,7 @@ def describe(peer: Peer) -> dict[str, Any]:
         "Name": peer.name,
         "Addr": peer.address[0],
         "Port": peer.address[1],
-        "Tags": {name: peer.tags[name] for name in sorted(peer.tags.keys() - _OUR_TAGS)},
+        "Tags": {name: peer.tags[name] for name in sorted(peer.tags.keys() - {TAG})},
         "Status": int(peer.status),
         "ProtocolMin": 1,
         "ProtocolMax": 5,

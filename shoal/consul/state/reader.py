@@ -17,7 +17,7 @@ from shoal.consul.state.tree import ROOT, Record, decode, path, unescape
 _T = TypeVar("_T")
 
 #: The keys that a blocking query waits for: `(KEY_WATCH, key)`, `(PREFIX_WATCH, prefix)`, or
-#: `(TABLES_WATCH + "nodes,services", CHANGED)`. Agents of Shoal 1.5 take the last for a prefix.
+#: `(TABLES_WATCH + "nodes,services", CHANGED)`.
 Watch: TypeAlias = tuple[str, str]
 
 #: A store key with its value, its `CreateIndex` and its `ModifyIndex`.

@@ -3,7 +3,7 @@
     request    `PREFIX`, then the MessagePack array [target, command]
     response   `PREFIX`, then the result as MessagePack
 
-A request is sent as a stale read, as Shoal 0.4 expects. Any server accepts a request and relays it
+A request is sent as a stale read. Any server accepts a request and relays it
 to its target, so a client needs to reach only one server. Clients retry, so commands are
 idempotent.
 """

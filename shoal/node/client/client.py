@@ -206,7 +206,7 @@ class StoreClient:
     def store_version(self) -> int | None:
         """The highest store version that a connected server reports; None if none has replied.
 
-        The value is 0 for servers of Shoal 0.4. Any thread may read it.
+        Any thread may read it.
         """
         versions = [each.store_version for each in self._connections.statements]
         if self._local is not None:

@@ -19,7 +19,6 @@ from shoal.node.client.request import Unsent
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.capabilities import (
     STATEMENT,
-    UNSTATED,
     Capabilities,
     decode_capabilities,
     encode_greeting,
@@ -27,7 +26,7 @@ from shoal.node.wire.capabilities import (
 from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_part, decode_reply, encode_request
-from shoal.node.wire.responses import Answer, Done, Refused, Retry
+from shoal.node.wire.responses import Answer, Done, Retry
 
 #: Seconds between two checks of a connection that has pending requests. After an interval without
 #: data, the client sends a `PING`. After a second such interval, it closes the connection.
@@ -39,8 +38,6 @@ GRACE: Final = 3.0
 
 #: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
-
-_LAST_UNSTATED: Final = max(UNSTATED.requests)
 
 #: A callback that receives the response to a request, or a `ConnectionError` if the connection was
 #: lost before the response.
@@ -110,8 +107,6 @@ class ClientConnection(FramedConnection):
         self._pending: dict[int, OnResponse] = {}
         # The frames that wait for the connection to open, or for its write buffer to drain.
         self._unsent: dict[int, bytes] = {}
-        # The requests of a kind that the server may lack, until it has stated its capabilities.
-        self._held: dict[int, tuple[RequestKind, bytes]] = {}
         self._is_writable = False
         self._parts: dict[int, bytearray] = {}
         self._count = 0
@@ -170,36 +165,17 @@ class ClientConnection(FramedConnection):
         number = self._count = self._count + 1
         frame = encode_request(kind, number, data)
         self._pending[number] = on_response
-        if kind > _LAST_UNSTATED and (self.server is None or kind not in self.server.requests):
-            self._held[number] = kind, frame
-            if self.server is not None:
-                self._loop.call_soon(self._release_held)
-        else:
-            self._send(number, frame)
-        if self._watchdog is None and self.is_open:
-            self._start_watchdog()
-        return number
-
-    def _send(self, number: int, frame: bytes) -> None:
         if self._is_writable:
             self.write_soon(frame)
         else:
             self._unsent[number] = frame
-
-    def _release_held(self) -> None:
-        assert self.server is not None
-        while self._held:
-            number = next(iter(self._held))
-            kind, frame = self._held.pop(number)
-            if kind in self.server.requests:
-                self._send(number, frame)
-            else:
-                reason = f"the server's release lacks the request {kind.name}: upgrade the server"
-                self._pending.pop(number)(Refused(reason))
+        if self._watchdog is None and self.is_open:
+            self._start_watchdog()
+        return number
 
     def _withdraw(self, number: int) -> bool:
         """Drop a request's frame; return False if it has been sent."""
-        return bool(self._unsent.pop(number, None) or self._held.pop(number, None))
+        return self._unsent.pop(number, None) is not None
 
     def cancel(self, number: int) -> bool:
         """Stop waiting for the request `number`; return whether it may have been sent."""
@@ -212,7 +188,7 @@ class ClientConnection(FramedConnection):
         return True
 
     def is_sent(self, number: int) -> bool:
-        return number not in self._unsent and number not in self._held
+        return number not in self._unsent
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the handshake (called by asyncio)."""
@@ -294,7 +270,6 @@ class ClientConnection(FramedConnection):
         elif number == STATEMENT and type(answer) is Done:
             self.server = decode_capabilities(answer.result)
             self._on_statement(self.server)
-            self._release_held()
 
     @property
     def _is_foreign(self) -> bool:

@@ -69,13 +69,6 @@ class ClusterForeign:
 
 
 @frozen
-class ServerTooOld:
-    """Emitted on the leader when a server of Shoal 0.3 or earlier can no longer join."""
-
-    name: str
-
-
-@frozen
 class DirectoryCopied:
     """An event: this server does not participate in Raft, because a clone of it was detected.
 

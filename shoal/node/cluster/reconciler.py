@@ -9,7 +9,7 @@ from raft.discovery.autopilot import Autopilot
 from raft.discovery.bootstrap import BootstrapState
 from raft.discovery.roster import Roster
 from shoal.node.cluster.lineage import relation
-from shoal.node.cluster.outputs import ClusterForeign, ServerTooOld
+from shoal.node.cluster.outputs import ClusterForeign
 from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.server_tag import ServerInfo, as_peers
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -41,13 +41,12 @@ class Reconciler:
             roster=roster,
             is_removed=lambda server: is_removed(store.replica.store, memory.cluster, server),
         )
-        self._reported: set[str] = set()
         self._foreign: set[tuple[str, str]] = set()
         self.hurries = False
 
     def care(
         self, servers: Mapping[str, ServerInfo], foreign: Iterable[ServerInfo], now: float
-    ) -> Iterator[ClusterForeign | ServerTooOld]:
+    ) -> Iterator[ClusterForeign]:
         """Reconcile this server's Raft state with `servers`, the servers known from gossip.
 
         A server that has not yet seen a leader may start an early election. The leader may propose
@@ -61,13 +60,7 @@ class Reconciler:
         is_starting = not (self._autopilot.knew_leader or server.configuration.voters)
         self.hurries = is_starting and self._memory.founds
         if server.role is raft.Role.LEADER:
-            too_old = self._too_old(servers)
-            for id_ in too_old:
-                if servers[id_].is_alive and id_ not in self._reported:
-                    self._reported.add(id_)
-                    yield ServerTooOld(servers[id_].name)
-            eligible = {id_: known for id_, known in servers.items() if id_ not in too_old}
-            self._autopilot.reconcile(cluster, as_peers(eligible), now)
+            self._autopilot.reconcile(cluster, as_peers(servers), now)
             self.hurries |= self._autopilot.awaits_responses
         found = {(it.name, it.server.cluster) for it in foreign}
         new, self._foreign = found - self._foreign, found
@@ -78,18 +71,3 @@ class Reconciler:
         replica = self._store.replica
         is_supported = replica.control.supports(server, replica.name)
         return is_supported and replica.may_vote(server, replaces=replaces)
-
-    def _too_old(self, servers: Mapping[str, ServerInfo]) -> list[str]:
-        """Return the servers that must not join, because they would skip an activation.
-
-        They may join while such a server is a member, because nothing can then be activated.
-        """
-        members, control = self._store.raft.configuration.members, self._store.machine.control
-        old = [
-            id_
-            for id_, known in servers.items()
-            if not known.server.has_versions and id_ not in members
-        ]
-        current = {id_ for id_, known in servers.items() if known.server.has_versions}
-        is_mixed = any(id_ not in current and id_ not in control.ranges for id_ in members)
-        return [] if is_mixed and not control.active else old

@@ -39,8 +39,7 @@ class ServerTag(NamedTuple):
         ballot: Before a cluster is bootstrapped, its initial voters make promises, as in Paxos.
             This field is the ballot number of the server's latest promise; 0 if there is none.
         has_objects: Whether the server runs replicated objects.
-        has_versions: Whether the server halts at a version that it does not know, which Shoal 0.3
-            does not.
+        has_versions: Always set, because a leader of 1.7 admits no server without it.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PROMISED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
@@ -97,7 +96,7 @@ def parse_server(text: str) -> ServerTag | None:
 
 
 def _flagged(number: int, *, flag: bool) -> str:
-    """Shoal 0.4 reads two flags as leading zeros. New information belongs in its own tag."""
+    """A flag is a leading zero. New information belongs in its own tag."""
     return f"0{number}" if flag else str(number)
 
 

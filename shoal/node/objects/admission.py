@@ -97,22 +97,6 @@ class Admission:
         if is_deleted and name in self._definitions:
             self._deleted.add(name)
 
-    def legacy_obstacle(self, name: str) -> str:
-        """Return why a leader of Shoal 0.4, which checks less, must admit no command; or ""."""
-        if self._replica.instances[name].is_preview:
-            return "its stored format is new: finish or revert the deploy"
-        own, active = self._definitions[name], self._replica.version_of(name)
-        for voter in self._raft.configuration.all_voters:
-            other = self._class(voter, name)
-            if not isinstance(other, str) and not other.contract.state:
-                for method in other.contract.commands.keys() & own.contract.commands.keys():
-                    is_raised = other.methods[method].version != own.versions[1]
-                    if is_raised and own.contract.call_difference(
-                        other.contract, method, (), active
-                    ):
-                        return "its `version` is new: finish or revert the deploy"
-        return ""
-
     def obstacle(self, server: str, call: Body) -> str:
         """Return why a server cannot execute a read; "" if it can."""
         return find_obstacle(self._class(server, call.name), server, call, writes=False)

@@ -54,7 +54,7 @@ class Housekeeping:
         self._admission, self._catch_up = admission, catch_up
         self._timer: asyncio.TimerHandle | None = None
         self._seen: object = None
-        self._manifest: tuple[Manifest, Manifest | None] | None = None
+        self._manifest: Manifest | None = None
         self._encoded = b""
         self._is_publishing = self._has_warned = False
         self._is_deploying = True
@@ -166,11 +166,8 @@ class Housekeeping:
     def _current_manifest(self) -> bytes:
         lasting = self._health.lasting_blockage
         own = {name: lasting(name) or it.published for name, it in self._definitions.items()}
-        legacy: Manifest | None = None
-        if not self._replica.rules.has_compact_manifests:
-            legacy = {name: self._admission.legacy_obstacle(name) or it for name, it in own.items()}
-        if self._manifest != (own, legacy):
-            self._manifest, self._encoded = (own, legacy), encode_manifest(own, legacy)
+        if self._manifest != own:
+            self._manifest, self._encoded = own, encode_manifest(own)
         return self._encoded
 
     def _publish(self) -> None:

@@ -1,9 +1,8 @@
 """What each server publishes about its replicated objects.
 
 A manifest is stored under an internal key, so the leader knows a voter's classes even while that
-voter is down. Shoal 0.4 reads a map from each object's name to its signatures, or to the reason why
-the server cannot run it. The empty name, which no object has, holds the `_Groups` as JSON; from
-store version 3 on, the map has no other item.
+voter is down. It is a map whose empty name holds the `_Groups` as JSON. In data of Shoal 0.4, it
+maps each object's name to its signatures, or to the reason why the server cannot run it.
 """
 
 from __future__ import annotations
@@ -72,20 +71,15 @@ _Groups: TypeAlias = list[tuple[Published | str, list[str]]]
 _DECODER: Final = msgspec.msgpack.Decoder(dict[str, dict[str, Signature] | str])
 
 
-def encode_manifest(manifest: Manifest, legacy: Manifest | None = None) -> bytes:
-    """Encode a manifest, and `legacy` for Shoal 0.4 if both fit in a value."""
+def encode_manifest(manifest: Manifest) -> bytes:
+    """Encode a manifest, with shorter reasons if it would not fit in a value."""
     for limit in _PROBLEM_MAX, _PROBLEM_MAX // 10, 1:
         groups: dict[Published | str, list[str]] = {}
         for name, each in sorted(manifest.items()):
             groups.setdefault(each[:limit] if isinstance(each, str) else each, []).append(name)
         compact = {"": msgspec.json.encode(list(groups.items())).decode()}
-        old = {
-            name: each[:limit] if isinstance(each, str) else each.methods
-            for name, each in sorted((legacy or {}).items())
-        }
-        for items in compact | old, compact:
-            if len(data := msgspec.msgpack.encode(items)) <= _SIZE_MAX:
-                return data
+        if len(data := msgspec.msgpack.encode(compact)) <= _SIZE_MAX:
+            break
     return data
 
 

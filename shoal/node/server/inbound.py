@@ -16,18 +16,14 @@ from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.wire.capabilities import (
-    OWN,
     STATEMENT,
-    UNSTATED,
     Capabilities,
-    decode_capabilities,
     encode_capabilities,
 )
 from shoal.node.wire.connection import BACKLOG_MAX, HANDSHAKE_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
-from shoal.node.wire.results import for_level
 from shoal.node.wire.status import STATUS_REQUEST
 
 #: Maximum number of requests in flight on one client connection. A Consul client agent sends one
@@ -121,7 +117,7 @@ class InboundConnection(FramedConnection):
         self._server = server
         self._greeting: Hello | None = None
         self._cluster = ""  # the client's, until the server is known to belong to it
-        self.client = UNSTATED
+        self._has_stated = False
         self._has_begun = False
         self._epoch = 0  # see `TlsPolicy`
         # The requests in flight: maps the client's request numbers to the server's.
@@ -250,7 +246,7 @@ class InboundConnection(FramedConnection):
                 self._server.forget(requests.pop(number))
                 self._finished(number)
         elif kind == RequestKind.PING and number == STATEMENT and data:
-            self.client = decode_capabilities(data)
+            self._has_stated = True
             self.state_capabilities()
         elif kind == RequestKind.PING:  # after a network pause, pings may share a number
             self._reply_now(number, Done(b""))
@@ -302,7 +298,7 @@ class InboundConnection(FramedConnection):
 
     def state_capabilities(self) -> None:
         """Send the server's capabilities, if the client has stated its own."""
-        if self.client is not UNSTATED:
+        if self._has_stated:
             self._reply_now(STATEMENT, Done(encode_capabilities(self._server.capabilities)))
 
     def _reply(self, number: int, answer: Answer) -> None:
@@ -315,8 +311,6 @@ class InboundConnection(FramedConnection):
             elif type(answer) is Retry and (delay := self._server.limiter.retry_delay(self)):
                 asyncio.get_running_loop().call_later(delay, self._reply_now, number, answer)
                 return
-            elif self.client.feature_level < OWN.feature_level and type(answer) is Done:
-                answer = Done(for_level(answer.result, self.client.feature_level))
             self._reply_now(number, answer)
 
     def _reply_now(self, number: int, answer: Answer) -> None:

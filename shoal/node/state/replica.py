@@ -55,7 +55,7 @@ from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
 from shoal.node.state.read_gate import ReadGate
-from shoal.node.state.versions import COMPLETE, VERSIONS, upgraded
+from shoal.node.state.versions import VERSIONS, upgraded
 from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
@@ -150,7 +150,7 @@ class Replica(SessionState):
     has_numeric_cluster = False
 
     def __init__(self) -> None:
-        super().__init__({STORE: (min(VERSIONS), max(VERSIONS)), COMPLETE: (1, 1)})
+        super().__init__({STORE: (min(VERSIONS), max(VERSIONS))})
         self.store = Store()
         self.read_gate = ReadGate()
         self.version = 1

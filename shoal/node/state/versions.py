@@ -35,8 +35,6 @@ class Version:
     has_skip: bool = False
     #: Whether a replicated object can be deleted.
     deletes_objects: bool = False
-    #: Whether a server's manifest describes each class only once, which Shoal 0.4 cannot read.
-    has_compact_manifests: bool = False
     #: Whether a log entry may hold a batch of commands.
     has_batches: bool = False
     #: Consul: whether a restore keeps indexes increasing, and the blocking indexes cover records.
@@ -66,7 +64,6 @@ _V3: Final = evolve(
     feature_level=4,
     defaults={},
     deletes_objects=True,
-    has_compact_manifests=True,
     has_batches=True,
 )
 
@@ -76,8 +73,7 @@ INITIAL: Final = 1
 #: The store versions that this release supports.
 VERSIONS: Final = {1: _V1, 2: _V2, 3: _V3}
 
-#: A range that every server publishes, and that is never activated. Shoal 0.5.0 does not promote a
-#: server that lacks it, nor use version 3 beside one.
+#: A range that servers up to 1.7 publish, and that is never activated.
 COMPLETE: Final = "store.complete"
 
 

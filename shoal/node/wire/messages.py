@@ -37,7 +37,7 @@ _CLUSTER_MAX: Final = 64
 
 
 class RequestKind(IntEnum):
-    """The kinds of requests. A kind after `RELAY` is sent only to a server that states it."""
+    """The kinds of requests."""
 
     WRITE = 0
     """A write in the encoding of `raft.sessions`. The write is applied at most once."""
@@ -72,7 +72,7 @@ class Hello(NamedTuple):
         id: The sender's server ID if `role` is "server", or the sender's name if `role` is
             "client".
         cluster: The sender's cluster ID, which is "" for a client that has none yet. A server of
-            another cluster refuses the client's requests, unless it runs Shoal 0.4.
+            another cluster refuses the client's requests.
     """
 
     role: str

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from attrs import evolve
-
-from kvstore.codec.codec import VERSION, decode_result, encode_result
+from kvstore.codec.codec import VERSION, decode_result
 from kvstore.codec.levels import GATE
 from kvstore.codec.packing import unpack_head
-from kvstore.codec.result_forms import FIRST_REFUSAL, RESULTS
+from kvstore.codec.result_forms import FIRST_REFUSAL
 from kvstore.commands import Command
 from kvstore.errors import DecodeError
-from kvstore.refusals import UNREADABLE, Malformed, Refusal, TxnFailed, Unsupported
+from kvstore.refusals import UNREADABLE, Unsupported
 from kvstore.results import Result
 from shoal.coordination.errors import OutcomeUnknown, StoreRefused
 from shoal.node.state.versions import INITIAL, VERSIONS
@@ -49,32 +47,6 @@ def name_version(command: Command, refusal: Unsupported) -> Unsupported:
         f"store version {needed} is not active: upgrade every server to Shoal"
         f" {VERSIONS[needed].release}, and end any hold with `shoal store versions --release`",
     )
-
-
-def for_level(response: bytes, level: int) -> bytes:
-    """Return `response` with only the refusals that a client of this feature level knows.
-
-    A newer refusal becomes `Malformed`, with the same text. Other results stay as they are, because
-    only a new command has a new result.
-    """
-    if not _is_refusal(response):
-        return response
-    try:
-        result = decode_result(response)
-    except DecodeError:  # the response of another service, such as a replicated object
-        return response
-    assert isinstance(result, Refusal)
-    known = _known(result, level)
-    return response if known == result else encode_result(known)
-
-
-def _known(refusal: Refusal, level: int) -> Refusal:
-    if type(refusal) is TxnFailed:
-        errors = (evolve(each, refusal=_known(each.refusal, level)) for each in refusal.errors)
-        return TxnFailed(tuple(errors))
-    if RESULTS[type(refusal)][1].level(refusal) > level:
-        return Malformed("command", f"was refused: {refusal}")
-    return refusal
 
 
 def _is_refusal(response: bytes) -> bool:

@@ -1,6 +1,6 @@
 """The wire format of the cluster status request and its response.
 
-The request is a stale read with a reserved payload, as Shoal 0.4 expects.
+The request is a stale read with a reserved payload.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def encode_status(
 ) -> bytes:
     """Return a server's response to `STATUS_REQUEST`.
 
-    `absent` names the servers that are down or belong to another cluster. Shoal 0.4 ignores it.
+    `absent` names the servers that are down or belong to another cluster.
     """
     fields = status.leader, status.voters, status.learners, absent, _checksum(servers or {})
     return STATUS_REQUEST + bytes(msgpack.packb(fields))
@@ -73,7 +73,7 @@ def decode_absent(data: bytes) -> frozenset[str]:
 
 
 def has_servers(data: bytes, servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether the responder knows the same live servers; False if it runs Shoal 0.5."""
+    """Return whether the responder knows the same live servers."""
     match _fields(data):
         case (_, _, _, _, int(checksum), *_):
             return checksum == _checksum(servers)

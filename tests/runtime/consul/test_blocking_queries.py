@@ -10,7 +10,6 @@ import pytest
 
 from shoal.consul.state import catalog, coordinates, health, keys, overview
 from shoal.consul.state.calls import Call, name_of
-from shoal.consul.state.reader import CHANGED, KEY_WATCH
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import server
 from shoal.node.server import inbound
@@ -148,9 +147,3 @@ def test_a_coordinate_invalidates_only_the_results_that_use_it(function, argumen
     assert state.replica.generation(call) == before
     state.write(coordinates.update, "n", "", coordinate())
     assert (state.replica.generation(call) != before) == is_affected
-
-
-def test_an_older_agent_can_take_a_watch_of_several_tables_for_a_prefix():
-    kind, name = State().read(overview.nodes).watch
-
-    assert (kind != KEY_WATCH, name) == (True, CHANGED)

@@ -37,7 +37,6 @@ RELEASED = {
         "has_limits": True,
         "has_skip": True,
         "deletes_objects": True,
-        "has_compact_manifests": True,
         "has_batches": True,
         "consul_covers_records": True,
         "consul_detaches_queries": True,
