@@ -18,7 +18,6 @@ SHARED = {
     "callbacks.py": None,
     "claims.py": None,
     "clients.py": None,
-    "saved_text.py": None,
     "tracer.py": None,
     "network.py": ("\n# --- network kernel", "\n# --- end of the network kernel"),
     "steps.py": ("\n# --- steps of all simulators", "\n# --- end of the steps of all simulators"),

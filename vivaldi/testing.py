@@ -28,7 +28,6 @@ from vivaldi.client import Client
 from vivaldi.coordinate import Coordinate
 from vivaldi.errors import SampleRejected
 from vivaldi.measured import read_table
-from vivaldi.saved_text import decode_saved
 from vivaldi.vectors import length
 
 __all__ = [
@@ -179,8 +178,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     r"""Parse a square matrix of round trip times, in which each line of `text` is one row.
 
     Args:
-        text: The matrix as a string, or as the bytes of a file (UTF-8, UTF-16 or UTF-32, optionally
-            compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
+        text: The matrix as a string, or as the bytes of a file in UTF-8.
+            White space, commas, semicolons or tabs separate the numbers.
             Numbers may have decimal commas, and the first row and column may contain node names.
             Lines that start with `#` are comments, except for spreadsheet errors such as `#N/A`. To
             mark a pair of nodes as unmeasured, write -1, `nan`, `inf` or `NA`, or leave the cell
@@ -198,7 +197,7 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
     """
-    rows, labels = read_table(decode_saved(text) if isinstance(text, bytes) else text)
+    rows, labels = read_table(text.decode("utf-8-sig") if isinstance(text, bytes) else text)
     if check_unit and unit == MILLISECOND:
         _check_milliseconds(rows)
     return Matrix(tuple([tuple([x * unit for x in row]) for row in rows]), labels)

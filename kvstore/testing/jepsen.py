@@ -32,9 +32,8 @@ an `:error`, is omitted.
 A test that uses Jepsen's `jepsen.independent` namespace has several keys. In its history, each
 value is written as `[key value]`, for example `[7 3]`, `[7 nil]` or `[7 [3 0]]`.
 
-The reader does not open files. Pass a string, bytes or an open file. Bytes may be compressed with
-gzip, and are decoded as UTF-8, UTF-16 or UTF-32, with Latin-1 as the fallback. Invalid input raises
-`LogError`, with the line number and the reason.
+The reader does not open files. Pass a string, bytes or an open file. Bytes must be UTF-8.
+Invalid input raises `LogError`, with the line number and the reason.
 
 >>> log = "0 :invoke :read nil\n0 :ok :read 3\n"
 >>> [(each.client, each.input, each.output) for each in read_jepsen_log(log)]
@@ -53,7 +52,6 @@ from kvstore.errors import KvstoreError
 from kvstore.testing.edn import OTHER, EdnError, Value, read_maps, read_values
 from kvstore.testing.histories import UNKNOWN, Operation
 from kvstore.testing.models import Append, CompareAndSet, Read, Write
-from kvstore.testing.saved_text import decode_saved
 
 __all__ = ["LogError", "read_jepsen_log"]
 
@@ -155,15 +153,10 @@ def _joined(lines: list[Any], end: Any, nothing: Any) -> Any:
 
 
 def _decoded(data: bytes) -> str:
-    """Decode the bytes of a log to a string, falling back to Latin-1.
-
-    Decoding another 8-bit encoding as Latin-1 is normally harmless, because the checker only
-    compares values for equality.
-    """
     try:
-        return decode_saved(data, code_page="latin-1")
-    except ValueError as error:
-        raise LogError(1, str(error)) from None
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise LogError(data.count(b"\n", 0, error.start) + 1, str(error)) from None
 
 
 def _line(text: str, place: int) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -96,12 +95,11 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
 def _read(name: str, parser: Parser) -> list[Record]:
     """Return the trace records in the file `name`; exit with a usage error if it is invalid."""
     try:
-        data = Path(name).read_bytes()
-        text = data.decode(json.detect_encoding(data))  # also with a BOM, or in UTF-16
+        text = Path(name).read_text(encoding="utf-8-sig")
         return read_records(text.split("\n"), f"{name}, line")
     except RecordError as error:
         parser.error(str(error))
     except UnicodeDecodeError:
-        parser.error(f"{name}: not a text file")
+        parser.error(f"{name}: not a UTF-8 text file")
     except OSError as error:
         parser.error(f"can't read {name}: {error.strerror}")

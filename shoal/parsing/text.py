@@ -46,24 +46,12 @@ def parse_key(key: str | bytes) -> bytes:
     return key
 
 
-def read_text_file(path: str | PathLike[str]) -> str:
-    """Return a file's text, detecting its encoding and normalising its line endings.
-
-    Raises:
-        OSError: The file can't be read.
-        ValueError: The file is not text; the message gives the reason.
-    """
-    with open(path, "rb") as file:  # noqa: PTH123 - `pathlib` takes a while to load
-        return decode_text(file.read())
-
-
-def decode_text(data: bytes) -> str:
-    """Decode a text file's bytes, detecting the encoding and normalising the line endings."""
-    import io  # noqa: PLC0415 - few programs read such files
-
-    from vivaldi.saved_text import decode_saved  # noqa: PLC0415
-
-    return io.StringIO(decode_saved(data), newline=None).read()
+def read_text_file(path: str | PathLike[str], newline: str | None = None) -> str:
+    """Return the text of a UTF-8 file; raise `OSError`, or `ValueError` for another encoding."""
+    with open(path, encoding="utf-8-sig", newline=newline) as file:  # noqa: PTH123 - slow to load
+        if "\0" in (text := file.read()):
+            raise ValueError("the file has zero bytes, as in UTF-16: save it as UTF-8")
+        return text
 
 
 def printable(text: str) -> str:

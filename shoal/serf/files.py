@@ -24,6 +24,7 @@ from typing import BinaryIO
 from attrs import frozen
 
 from shoal.parsing import values
+from shoal.parsing.text import read_text_file
 from shoal.platforms import open_binary, set_access, sync_file, sync_parents, sync_path
 
 # The example contains no real key, because users would copy the key.
@@ -156,7 +157,7 @@ class Document:
 
 
 def read_json(path: Path, what: str, example: str) -> Document:
-    """Read a JSON file in UTF-8, UTF-16 or UTF-32, with or without a byte-order mark.
+    """Read a JSON file in UTF-8, with or without a byte-order mark.
 
     Raises:
         FileError: The file can't be read, or is not JSON. The message omits the content, which may
@@ -164,21 +165,16 @@ def read_json(path: Path, what: str, example: str) -> Document:
     """
     title = f"the {what} {path}"
     try:
-        packed = path.read_bytes()
-        text = packed.decode(json.detect_encoding(packed))
+        text = read_text_file(path)
         return Document(title, text, json.loads(text))
     except OSError as error:
         raise FileError(f"can't read {title}: {error.strerror}") from None
-    except UnicodeDecodeError as error:
-        line = packed[: error.start].count(b"\n") + 1
-        byte = packed[error.start]
-        raise FileError(
-            f"{title}, line {line}: the byte 0x{byte:02x} is not UTF-8: save the file as UTF-8"
-        ) from None
     except json.JSONDecodeError as error:
         if not text.strip():
             raise FileError(f"{title} is empty: expected JSON, such as {example}") from None
         where = f"{title}, line {error.lineno}, column {error.colno}"
         raise FileError(f"{where}: {error.msg}: expected JSON, such as {example}") from None
+    except ValueError as error:
+        raise FileError(f"can't read {title}: {error}") from None
     except RecursionError:
         raise FileError(f"{title} is nested too deeply: expected JSON, such as {example}") from None

@@ -18,7 +18,7 @@ from attrs import field, frozen
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from memberlist import Address
 from shoal.net.addresses import format_address
-from shoal.parsing.text import decode_text
+from shoal.parsing.text import read_text_file
 from shoal.zookeeper.configuration.tls import (
     ClientTls,
     QuorumTls,
@@ -435,7 +435,7 @@ def _own_number(directory: Path, members: Mapping[int, Member], *, is_standalone
     if not members or (is_standalone and not path.exists()):
         return min(members, default=0)
     try:
-        number = int(decode_text(path.read_bytes()).strip())
+        number = int(read_text_file(path).strip())
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"{path} must contain this server's ID: {error}") from error
     if number not in members:

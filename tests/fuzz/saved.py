@@ -21,7 +21,7 @@ COORDINATE_SAMPLES = (HERE.encode(), json.dumps(HERE.to_json()).encode())
 
 MATRIX_SAMPLES = (
     b"0 25\n25 0\n",
-    "\ufeff;a;b\na;0;1,5\nb;1,5;0\n".encode("utf-16"),
+    "\ufeff;a;b\na;0;1,5\nb;1,5;0\n".encode(),
     b"# ms\n0,nan,3\n2,0,-1\n3,4,0\n",
 )
 

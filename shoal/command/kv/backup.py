@@ -39,7 +39,7 @@ from kvstore.results import PutOk, TxnOk
 from shoal.errors import Refused
 from shoal.node.objects.manifests import IN_USE
 from shoal.parsing.durations import milliseconds
-from shoal.parsing.text import decode_text, printable
+from shoal.parsing.text import printable
 from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
 from shoal.remote.client import Client
@@ -132,7 +132,7 @@ def read_backup(name: str | None) -> list[Put]:
     """
     data = sys.stdin.buffer.read() if name is None else Path(name).read_bytes()
     try:
-        return [_put(row) for row in json.loads(decode_text(data))]
+        return [_put(row) for row in json.loads(data)]
     except (LookupError, TypeError, ValueError) as error:
         where = name or "standard input"
         text = f"{where} is not the output of `export`: {type(error).__name__}: {error}"

@@ -6,7 +6,7 @@ from pathlib import Path
 from uuid import UUID, uuid4
 
 from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.parsing.text import decode_text
+from shoal.parsing.text import read_text_file
 from shoal.serf.files import replace
 
 
@@ -29,7 +29,7 @@ def node_id(directory: Path | None, given: str = "") -> str:
         return str(uuid4())
     file = directory / "node-id"
     try:
-        return str(UUID(decode_text(file.read_bytes()).strip()))
+        return str(UUID(read_text_file(file).strip()))
     except ValueError:
         raise ConfigurationError(
             f"{file} does not contain a valid UUID. Write this node's ID into the file (the catalog"

@@ -12,7 +12,6 @@ from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.parsing.text import printable
 from shoal.parsing.values import read_count, typed
-from vivaldi.saved_text import decode_saved
 
 ABOUT: Final = "Reads and writes keys."
 
@@ -193,7 +192,7 @@ def import_(line: Line) -> int:
     data = _read_data(line.one("DATA"), what="Error! Failed to read")
     prefix = line.get("prefix").strip("/")
     try:
-        values = [_read_entry(entry) for entry in typed(json.loads(decode_saved(data)), list)]
+        values = [_read_entry(entry) for entry in typed(json.loads(data), list)]
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         reason = f"Cannot unmarshal data: {type(error).__name__}: {error}"
         raise CommandError(

@@ -16,8 +16,8 @@ from attrs import define, frozen
 from shoal.consul.command.client import Client, RequestError
 from shoal.consul.templates.lookups import BYTES, Lookup, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
+from shoal.parsing.text import read_text_file
 from shoal.serf.files import replace
-from vivaldi.saved_text import decode_saved
 
 #: The quiet period in seconds before files are written, so that a burst of changes causes only one
 #: write.
@@ -204,7 +204,7 @@ class Runner:
 
 def _load(source: Path) -> Template:
     try:
-        return Template(decode_saved(source.read_bytes()), str(source))
+        return Template(read_text_file(source, newline=""), str(source))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise TemplateFault(f"{source}: {reason}") from None

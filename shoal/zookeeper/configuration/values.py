@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from shoal.errors import CannotStart, describe_os_error
-from shoal.parsing.text import decode_text
+from shoal.parsing.text import read_text_file
 from shoal.zookeeper.configuration.table import OFF, Treatment, find_setting
 
 PORT_MAX: Final = 65_535
@@ -66,13 +66,13 @@ def _unescape(escape: re.Match[str]) -> str:
 
 
 def read_text(path: Path) -> str:
-    """Return the content of a text file after detecting its encoding.
+    """Return the content of a UTF-8 file.
 
     Raises:
         ConfigurationError: The file cannot be read.
     """
     try:
-        return decode_text(path.read_bytes())
+        return read_text_file(path)
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"can't read {path}: {describe_os_error(error)}") from error
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import io
 import re
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -124,21 +123,12 @@ def test_every_form_of_a_history_is_read(text: str) -> None:
 
 @pytest.mark.parametrize("text", [LOG, EDN], ids=["log", "edn"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "latin-1"])
-@pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_every_way_to_save_a_history_is_read(
-    text: str, end: str, encoding: str, pack: Callable[[bytes], bytes]
-) -> None:
-    data = pack(text.replace("\n", end).encode(encoding))
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_every_way_to_save_a_history_is_read(text: str, end: str, encoding: str) -> None:
+    data = text.replace("\n", end).encode(encoding)
 
     assert read_jepsen_log(data) == read_jepsen_log(text)
     assert read_jepsen_log(io.BytesIO(data)) == read_jepsen_log(text)
-
-
-def test_values_of_an_unknown_code_page_stay_different() -> None:
-    log = '0 :invoke :write "é"\n0 :ok :write "é"\n1 :invoke :read nil\n1 :ok :read "è"\n'
-
-    assert check(Registers(), read_jepsen_log(log.encode("cp1252"))).verdict is Verdict.ILLEGAL
 
 
 def test_lines_of_bytes_and_of_text_may_be_mixed() -> None:
@@ -209,9 +199,9 @@ def test_invalid_history_is_refused_with_line_and_reason(text: str, line: int, r
     assert caught.value.reason.startswith(reason)
 
 
-def test_a_file_that_cannot_be_unpacked_is_refused() -> None:
-    with pytest.raises(LogError, match="line 1: the gzip data is truncated"):
-        read_jepsen_log(gzip.compress(LOG.encode())[:-9])
+def test_a_file_that_is_not_utf_8_is_refused() -> None:
+    with pytest.raises(LogError, match="line 1: 'utf-8' codec can't decode"):
+        read_jepsen_log(gzip.compress(LOG.encode()))
 
 
 @pytest.mark.parametrize(

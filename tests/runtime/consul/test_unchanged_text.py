@@ -65,7 +65,7 @@ def test_a_check_requests_its_url_as_written(written, requested):
         ("a\n\n{#- x\r\n -#}\n\nb\r\n{% raw %}\r\n{{\n{% endraw %}\nc\r\n", "ab\r\n\r\n{{\nc\r\n"),
     ],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_template_keeps_the_ending_of_each_line(tmp_path, source, expected, encoding):
     file = tmp_path / "template"
     file.write_bytes(source.encode(encoding))

@@ -62,7 +62,7 @@ def test_a_flag_overrides_a_variable_and_a_file_overrides_both(tmp_path: Path) -
     file = tmp_path / "etcd.yml"
     file.write_text(
         "name: file\nclient-transport-security: {cert-file: a.crt, client-cert-auth: false}\n",
-        encoding="utf-16",
+        encoding="utf-8-sig",
     )
 
     assert settings(ETCD_NAME="variable").name == "variable"
@@ -98,7 +98,7 @@ cipher-suites: [
 """
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_configuration_file_is_read_however_it_was_saved(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "etcd.conf.yml"
     file.write_bytes(FILE.replace("\n", "\r\n").encode(encoding))

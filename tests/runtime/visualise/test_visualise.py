@@ -362,7 +362,7 @@ def test_the_command_writes_a_page_and_records_that_it_reads_again(
     assert "asks n" in Path("again.html").read_text()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_records_that_an_editor_saved_again_are_read(encoding: str, tmp_path: Path) -> None:
     path, page_path = tmp_path / "run.jsonl", tmp_path / "run.html"
     line = '{"time": 1, "node": "caf\u00e9", "kind": "started"}\r\n'
@@ -383,7 +383,7 @@ def test_records_that_an_editor_saved_again_are_read(encoding: str, tmp_path: Pa
         (["election", "-o", "nowhere/x.html"], "can't write nowhere/x.html: No such file"),
         (["empty"], "the trace files contain no records"),
         (["broken"], "broken, line 1: Expecting"),
-        (["binary"], "binary: not a text file"),
+        (["binary"], "binary: not a UTF-8 text file"),
     ],
 )
 def test_mistakes_are_one_line(

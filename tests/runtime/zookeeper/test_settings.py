@@ -56,11 +56,10 @@ def saved(folder: Path, data: bytes, number: bytes = b"2\n") -> Settings:
         ENSEMBLE.encode(),
         ENSEMBLE.replace("\n", "\r\n").encode(),
         codecs.BOM_UTF8 + ENSEMBLE.encode(),
-        ENSEMBLE.encode("utf-16"),
         ENSEMBLE.replace("=", " : ", 3).encode(),
         ENSEMBLE.rstrip().encode(),
     ],
-    ids=["plain", "CRLF", "BOM", "UTF-16", "colons", "no last line end"],
+    ids=["plain", "CRLF", "BOM", "colons", "no last line end"],
 )
 def test_an_ensemble_is_read_however_its_file_was_saved(tmp_path: Path, data: bytes) -> None:
     settings = saved(tmp_path, data)
@@ -77,7 +76,7 @@ def test_an_ensemble_is_read_however_its_file_was_saved(tmp_path: Path, data: by
     assert (settings.metrics, settings.admin) == (None, None)
 
 
-@pytest.mark.parametrize("number", [b"2", b"\xef\xbb\xbf2\r\n", "2\r\n".encode("utf-16")])
+@pytest.mark.parametrize("number", [b"2", b"\xef\xbb\xbf2\r\n"])
 def test_myid_is_read_however_it_was_saved(tmp_path: Path, number: bytes) -> None:
     assert saved(tmp_path, ENSEMBLE.encode(), number).number == 2
 
