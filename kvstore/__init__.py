@@ -44,135 +44,129 @@ True
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from __future__ import annotations
-
-from importlib import import_module as _import
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from kvstore.acl.access import AclMode, Right
-    from kvstore.acl.language import parse_rules
-    from kvstore.acl.legacy import legacy_token
-    from kvstore.acl.rules import Level, Policy, Role, Rule, Token
-    from kvstore.change import Cause, Event
-    from kvstore.codec.codec import (
-        decode_command,
-        decode_result,
-        encode_command,
-        encode_result,
-        read_command,
-    )
-    from kvstore.commands import (
-        KEEP,
-        Check,
-        ClaimFirst,
-        Command,
-        Compact,
-        Configure,
-        Count,
-        Create,
-        Delete,
-        DeleteRange,
-        DropPolicy,
-        DropQuota,
-        DropRole,
-        DropToken,
-        Get,
-        Increment,
-        Invalidate,
-        Keys,
-        Lock,
-        Noop,
-        Operation,
-        Put,
-        Range,
-        Rebase,
-        SessionClose,
-        SessionOpen,
-        SessionRenew,
-        SetPolicy,
-        SetQuota,
-        SetRole,
-        SetToken,
-        Tick,
-        Touch,
-        Txn,
-        Unknown,
-        Unlock,
-        seconds,
-    )
-    from kvstore.config import Config
-    from kvstore.entry import Entry
-    from kvstore.errors import (
-        CompactedRevision,
-        DecodeError,
-        FutureRevision,
-        ImportRefused,
-        KvstoreError,
-        RulesError,
-        StaleIndex,
-        TooManyWatches,
-        UnknownWatch,
-        WatchExists,
-    )
-    from kvstore.refusals import (
-        BadTtl,
-        CasMismatch,
-        CheckFailed,
-        Compacted,
-        Delayed,
-        Denied,
-        Exists,
-        Future,
-        Held,
-        Malformed,
-        NoSession,
-        NotFound,
-        NotHeld,
-        OverAlready,
-        QuotaExceeded,
-        Refusal,
-        SessionExists,
-        TooDeep,
-        TooLarge,
-        TooManyOperations,
-        TxnError,
-        TxnFailed,
-        Unsupported,
-        VersionMismatch,
-    )
-    from kvstore.replica import Replica
-    from kvstore.results import (
-        AnswerTooLarge,
-        Applied,
-        CheckOk,
-        CloseOk,
-        CompactOk,
-        ConfigureOk,
-        CountOk,
-        DeleteOk,
-        Fencing,
-        GetOk,
-        KeysOk,
-        LockOk,
-        Ok,
-        PutOk,
-        RangeOk,
-        RebaseOk,
-        RenewOk,
-        Result,
-        SessionOk,
-        Success,
-        TickOk,
-        TouchOk,
-        TxnOk,
-        UnlockOk,
-    )
-    from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
-    from kvstore.state.sessions import Session
-    from kvstore.store import Stats, Store
-    from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
-    from kvstore.watches.watches import Watches
+from kvstore.acl.access import AclMode, Right
+from kvstore.acl.language import parse_rules
+from kvstore.acl.legacy import legacy_token
+from kvstore.acl.rules import Level, Policy, Role, Rule, Token
+from kvstore.change import Cause, Event
+from kvstore.codec.codec import (
+    decode_command,
+    decode_result,
+    encode_command,
+    encode_result,
+    read_command,
+)
+from kvstore.commands import (
+    KEEP,
+    Check,
+    ClaimFirst,
+    Command,
+    Compact,
+    Configure,
+    Count,
+    Create,
+    Delete,
+    DeleteRange,
+    DropPolicy,
+    DropQuota,
+    DropRole,
+    DropToken,
+    Get,
+    Increment,
+    Invalidate,
+    Keys,
+    Lock,
+    Noop,
+    Operation,
+    Put,
+    Range,
+    Rebase,
+    SessionClose,
+    SessionOpen,
+    SessionRenew,
+    SetPolicy,
+    SetQuota,
+    SetRole,
+    SetToken,
+    Tick,
+    Touch,
+    Txn,
+    Unknown,
+    Unlock,
+    seconds,
+)
+from kvstore.config import Config
+from kvstore.entry import Entry
+from kvstore.errors import (
+    CompactedRevision,
+    DecodeError,
+    FutureRevision,
+    ImportRefused,
+    KvstoreError,
+    RulesError,
+    StaleIndex,
+    TooManyWatches,
+    UnknownWatch,
+    WatchExists,
+)
+from kvstore.refusals import (
+    BadTtl,
+    CasMismatch,
+    CheckFailed,
+    Compacted,
+    Delayed,
+    Denied,
+    Exists,
+    Future,
+    Held,
+    Malformed,
+    NoSession,
+    NotFound,
+    NotHeld,
+    OverAlready,
+    QuotaExceeded,
+    Refusal,
+    SessionExists,
+    TooDeep,
+    TooLarge,
+    TooManyOperations,
+    TxnError,
+    TxnFailed,
+    Unsupported,
+    VersionMismatch,
+)
+from kvstore.replica import Replica
+from kvstore.results import (
+    AnswerTooLarge,
+    Applied,
+    CheckOk,
+    CloseOk,
+    CompactOk,
+    ConfigureOk,
+    CountOk,
+    DeleteOk,
+    Fencing,
+    GetOk,
+    KeysOk,
+    LockOk,
+    Ok,
+    PutOk,
+    RangeOk,
+    RebaseOk,
+    RenewOk,
+    Result,
+    SessionOk,
+    Success,
+    TickOk,
+    TouchOk,
+    TxnOk,
+    UnlockOk,
+)
+from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.state.sessions import Session
+from kvstore.store import Stats, Store
+from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
+from kvstore.watches.watches import Watches
 
 __all__ = [
     "KEEP",
@@ -300,177 +294,3 @@ __all__ = [
     "read_command",
     "seconds",
 ]
-
-# Names are loaded on first use, so that importing one module does not import all of them.
-_HOMES = {
-    "acl.access": (
-        "AclMode",
-        "Right",
-    ),
-    "acl.language": ("parse_rules",),
-    "acl.legacy": ("legacy_token",),
-    "acl.rules": (
-        "Level",
-        "Policy",
-        "Role",
-        "Rule",
-        "Token",
-    ),
-    "change": (
-        "Cause",
-        "Event",
-    ),
-    "codec.codec": (
-        "decode_command",
-        "decode_result",
-        "encode_command",
-        "encode_result",
-        "read_command",
-    ),
-    "commands": (
-        "KEEP",
-        "Check",
-        "ClaimFirst",
-        "Command",
-        "Compact",
-        "Configure",
-        "Count",
-        "Create",
-        "Delete",
-        "DeleteRange",
-        "DropPolicy",
-        "DropQuota",
-        "DropRole",
-        "DropToken",
-        "Get",
-        "Increment",
-        "Invalidate",
-        "Keys",
-        "Lock",
-        "Noop",
-        "Operation",
-        "Put",
-        "Range",
-        "Rebase",
-        "SessionClose",
-        "SessionOpen",
-        "SessionRenew",
-        "SetPolicy",
-        "SetQuota",
-        "SetRole",
-        "SetToken",
-        "Tick",
-        "Touch",
-        "Txn",
-        "Unknown",
-        "Unlock",
-        "seconds",
-    ),
-    "config": ("Config",),
-    "entry": ("Entry",),
-    "errors": (
-        "CompactedRevision",
-        "DecodeError",
-        "FutureRevision",
-        "ImportRefused",
-        "KvstoreError",
-        "RulesError",
-        "StaleIndex",
-        "TooManyWatches",
-        "UnknownWatch",
-        "WatchExists",
-    ),
-    "refusals": (
-        "BadTtl",
-        "CasMismatch",
-        "CheckFailed",
-        "Compacted",
-        "Delayed",
-        "Denied",
-        "Exists",
-        "Future",
-        "Held",
-        "Malformed",
-        "NoSession",
-        "NotFound",
-        "NotHeld",
-        "OverAlready",
-        "QuotaExceeded",
-        "Refusal",
-        "SessionExists",
-        "TooDeep",
-        "TooLarge",
-        "TooManyOperations",
-        "TxnError",
-        "TxnFailed",
-        "Unsupported",
-        "VersionMismatch",
-    ),
-    "replica": ("Replica",),
-    "results": (
-        "AnswerTooLarge",
-        "Applied",
-        "CheckOk",
-        "CloseOk",
-        "CompactOk",
-        "ConfigureOk",
-        "CountOk",
-        "DeleteOk",
-        "Fencing",
-        "GetOk",
-        "KeysOk",
-        "LockOk",
-        "Ok",
-        "PutOk",
-        "RangeOk",
-        "RebaseOk",
-        "RenewOk",
-        "Result",
-        "SessionOk",
-        "Success",
-        "TickOk",
-        "TouchOk",
-        "TxnOk",
-        "UnlockOk",
-    ),
-    "snapshots.snapshot": (
-        "SnapshotReader",
-        "SnapshotWriter",
-    ),
-    "state.sessions": ("Session",),
-    "store": (
-        "Stats",
-        "Store",
-    ),
-    "watches.values": (
-        "UNRESTRICTED",
-        "WaitDone",
-        "WatchBatch",
-        "WatchSpec",
-    ),
-    "watches.watches": ("Watches",),
-}
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-
-
-def _load(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is not None:
-        value: object = getattr(_import(f"{__name__}.{home}"), name)
-        globals()[name] = value
-        return value
-    try:
-        if not name.startswith("_"):
-            return _import(f"{__name__}.{name}")
-    except ModuleNotFoundError as error:
-        if error.name != f"{__name__}.{name}":
-            raise
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load

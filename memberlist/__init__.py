@@ -41,72 +41,66 @@ In this example, member `b` joins member `a` on a simulated network:
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from __future__ import annotations
-
-from importlib import import_module as _import
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from memberlist.config import Config
-    from memberlist.errors import (
-        DecodeError,
-        KeyringError,
-        MemberlistError,
-        NotRunning,
-        PayloadTooLarge,
-        QueueFull,
-        StateTooLarge,
-        UnknownMember,
-    )
-    from memberlist.memberlist import Memberlist
-    from memberlist.node import Address, Node, NodeState, parse_address
-    from memberlist.outputs import (
-        AccusationRefuted,
-        AddressUnreachable,
-        BroadcastFinished,
-        BroadcastOutcome,
-        CloseStream,
-        DatagramsBlocked,
-        Effect,
-        Event,
-        Evidence,
-        HealthChanged,
-        JoinFinished,
-        KeyChanged,
-        MemberFailed,
-        MemberForgotten,
-        MemberJoined,
-        MemberLeft,
-        MemberlistLeft,
-        MemberRefuted,
-        MemberRestarted,
-        MemberSuspected,
-        MemberUpdated,
-        MergeRefused,
-        MessageDelivered,
-        MessageFailed,
-        MessageReceived,
-        NameConflict,
-        NodeRefused,
-        OpenStream,
-        Output,
-        PacketRejected,
-        PingCompleted,
-        PingFailed,
-        ProbeFailed,
-        ProbeRecord,
-        SeedOutcome,
-        SendDatagram,
-        SendMessage,
-        SendStream,
-        StateRefused,
-        StreamRejected,
-        SuspicionConfirmed,
-        UserStateReceived,
-    )
-    from memberlist.state.member_state import MemberState
-    from memberlist.stats import Stats
-    from memberlist.wire.security import Keyring
+from memberlist.config import Config
+from memberlist.errors import (
+    DecodeError,
+    KeyringError,
+    MemberlistError,
+    NotRunning,
+    PayloadTooLarge,
+    QueueFull,
+    StateTooLarge,
+    UnknownMember,
+)
+from memberlist.memberlist import Memberlist
+from memberlist.node import Address, Node, NodeState, parse_address
+from memberlist.outputs import (
+    AccusationRefuted,
+    AddressUnreachable,
+    BroadcastFinished,
+    BroadcastOutcome,
+    CloseStream,
+    DatagramsBlocked,
+    Effect,
+    Event,
+    Evidence,
+    HealthChanged,
+    JoinFinished,
+    KeyChanged,
+    MemberFailed,
+    MemberForgotten,
+    MemberJoined,
+    MemberLeft,
+    MemberlistLeft,
+    MemberRefuted,
+    MemberRestarted,
+    MemberSuspected,
+    MemberUpdated,
+    MergeRefused,
+    MessageDelivered,
+    MessageFailed,
+    MessageReceived,
+    NameConflict,
+    NodeRefused,
+    OpenStream,
+    Output,
+    PacketRejected,
+    PingCompleted,
+    PingFailed,
+    ProbeFailed,
+    ProbeRecord,
+    SeedOutcome,
+    SendDatagram,
+    SendMessage,
+    SendStream,
+    StateRefused,
+    StreamRejected,
+    SuspicionConfirmed,
+    UserStateReceived,
+)
+from memberlist.state.member_state import MemberState
+from memberlist.stats import Stats
+from memberlist.wire.security import Keyring
 
 __all__ = [
     "AccusationRefuted",
@@ -169,96 +163,3 @@ __all__ = [
     "UserStateReceived",
     "parse_address",
 ]
-
-# Names are imported on first use, so that importing one module does not load all modules.
-_HOMES = {
-    "config": ("Config",),
-    "errors": (
-        "DecodeError",
-        "KeyringError",
-        "MemberlistError",
-        "NotRunning",
-        "PayloadTooLarge",
-        "QueueFull",
-        "StateTooLarge",
-        "UnknownMember",
-    ),
-    "memberlist": ("Memberlist",),
-    "node": (
-        "Address",
-        "Node",
-        "NodeState",
-        "parse_address",
-    ),
-    "outputs": (
-        "AccusationRefuted",
-        "AddressUnreachable",
-        "BroadcastFinished",
-        "BroadcastOutcome",
-        "CloseStream",
-        "DatagramsBlocked",
-        "Effect",
-        "Event",
-        "Evidence",
-        "HealthChanged",
-        "JoinFinished",
-        "KeyChanged",
-        "MemberFailed",
-        "MemberForgotten",
-        "MemberJoined",
-        "MemberLeft",
-        "MemberlistLeft",
-        "MemberRefuted",
-        "MemberRestarted",
-        "MemberSuspected",
-        "MemberUpdated",
-        "MergeRefused",
-        "MessageDelivered",
-        "MessageFailed",
-        "MessageReceived",
-        "NameConflict",
-        "NodeRefused",
-        "OpenStream",
-        "Output",
-        "PacketRejected",
-        "PingCompleted",
-        "PingFailed",
-        "ProbeFailed",
-        "ProbeRecord",
-        "SeedOutcome",
-        "SendDatagram",
-        "SendMessage",
-        "SendStream",
-        "StateRefused",
-        "StreamRejected",
-        "SuspicionConfirmed",
-        "UserStateReceived",
-    ),
-    "state.member_state": ("MemberState",),
-    "stats": ("Stats",),
-    "wire.security": ("Keyring",),
-}
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-
-
-def _load(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is not None:
-        value: object = getattr(_import(f"{__name__}.{home}"), name)
-        globals()[name] = value
-        return value
-    try:
-        if not name.startswith("_"):
-            return _import(f"{__name__}.{name}")
-    except ModuleNotFoundError as error:
-        if error.name != f"{__name__}.{name}":
-            raise
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load

@@ -63,82 +63,76 @@ LogId(term=2, index=3)
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from __future__ import annotations
-
-from importlib import import_module as _import
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from raft.config import Config
-    from raft.entries import Entries, Entry, EntryKind, LogId, LogIds
-    from raft.errors import (
-        AlreadyBootstrapped,
-        CampaignRefused,
-        ChangePending,
-        CompactionRefused,
-        ConfigurationMismatch,
-        Drop,
-        NotLeader,
-        ProposalDropped,
-        RaftError,
-        ReadRefused,
-        StoredInvalid,
-        TransferRefused,
-        UnknownSequence,
-    )
-    from raft.membership.changes import (
-        AddLearner,
-        AddVoter,
-        AddWitness,
-        Change,
-        ChangeRefusal,
-        ChangeRefused,
-        DemoteVoter,
-        PromoteLearner,
-        RemoveMember,
-        SetClusterId,
-        Transition,
-        UpdateMember,
-    )
-    from raft.membership.configuration import Configuration
-    from raft.messages import Message, Refusal
-    from raft.outputs import (
-        BacklogDrained,
-        Cause,
-        ConfigurationChanged,
-        Effect,
-        ElectionFailed,
-        EntriesCommitted,
-        Event,
-        FollowerRegressed,
-        ForwardFinished,
-        LeaderChanged,
-        LogRegression,
-        MessageRejected,
-        Outcome,
-        Output,
-        Persist,
-        ProposalsExpired,
-        ProposalsLost,
-        QuiescenceChanged,
-        ReadFailed,
-        ReadFailure,
-        ReadReady,
-        Role,
-        RoleChanged,
-        SendMessage,
-        SnapshotChunkRequested,
-        SnapshotDamaged,
-        SnapshotInstalled,
-        SnapshotNeeded,
-        TransferFinished,
-        TransferOutcome,
-    )
-    from raft.raft import Raft
-    from raft.server.progress import ProgressState
-    from raft.stats import Stats
-    from raft.status import PeerStatus, Status
-    from raft.stored import HardState, Snapshot, SnapshotChunk, SnapshotFile, Stored
+from raft.config import Config
+from raft.entries import Entries, Entry, EntryKind, LogId, LogIds
+from raft.errors import (
+    AlreadyBootstrapped,
+    CampaignRefused,
+    ChangePending,
+    CompactionRefused,
+    ConfigurationMismatch,
+    Drop,
+    NotLeader,
+    ProposalDropped,
+    RaftError,
+    ReadRefused,
+    StoredInvalid,
+    TransferRefused,
+    UnknownSequence,
+)
+from raft.membership.changes import (
+    AddLearner,
+    AddVoter,
+    AddWitness,
+    Change,
+    ChangeRefusal,
+    ChangeRefused,
+    DemoteVoter,
+    PromoteLearner,
+    RemoveMember,
+    SetClusterId,
+    Transition,
+    UpdateMember,
+)
+from raft.membership.configuration import Configuration
+from raft.messages import Message, Refusal
+from raft.outputs import (
+    BacklogDrained,
+    Cause,
+    ConfigurationChanged,
+    Effect,
+    ElectionFailed,
+    EntriesCommitted,
+    Event,
+    FollowerRegressed,
+    ForwardFinished,
+    LeaderChanged,
+    LogRegression,
+    MessageRejected,
+    Outcome,
+    Output,
+    Persist,
+    ProposalsExpired,
+    ProposalsLost,
+    QuiescenceChanged,
+    ReadFailed,
+    ReadFailure,
+    ReadReady,
+    Role,
+    RoleChanged,
+    SendMessage,
+    SnapshotChunkRequested,
+    SnapshotDamaged,
+    SnapshotInstalled,
+    SnapshotNeeded,
+    TransferFinished,
+    TransferOutcome,
+)
+from raft.raft import Raft
+from raft.server.progress import ProgressState
+from raft.stats import Stats
+from raft.status import PeerStatus, Status
+from raft.stored import HardState, Snapshot, SnapshotChunk, SnapshotFile, Stored
 
 __all__ = [
     "AddLearner",
@@ -216,113 +210,3 @@ __all__ = [
     "UnknownSequence",
     "UpdateMember",
 ]
-
-# Names are imported on first use, so that importing one module does not import all modules.
-_HOMES = {
-    "config": ("Config",),
-    "entries": (
-        "Entries",
-        "Entry",
-        "EntryKind",
-        "LogId",
-        "LogIds",
-    ),
-    "errors": (
-        "AlreadyBootstrapped",
-        "CampaignRefused",
-        "ChangePending",
-        "CompactionRefused",
-        "ConfigurationMismatch",
-        "Drop",
-        "NotLeader",
-        "ProposalDropped",
-        "RaftError",
-        "ReadRefused",
-        "StoredInvalid",
-        "TransferRefused",
-        "UnknownSequence",
-    ),
-    "membership.changes": (
-        "AddLearner",
-        "AddVoter",
-        "AddWitness",
-        "Change",
-        "ChangeRefusal",
-        "ChangeRefused",
-        "DemoteVoter",
-        "PromoteLearner",
-        "RemoveMember",
-        "SetClusterId",
-        "Transition",
-        "UpdateMember",
-    ),
-    "membership.configuration": ("Configuration",),
-    "messages": (
-        "Message",
-        "Refusal",
-    ),
-    "outputs": (
-        "BacklogDrained",
-        "Cause",
-        "ConfigurationChanged",
-        "Effect",
-        "ElectionFailed",
-        "EntriesCommitted",
-        "Event",
-        "FollowerRegressed",
-        "ForwardFinished",
-        "LeaderChanged",
-        "LogRegression",
-        "MessageRejected",
-        "Outcome",
-        "Output",
-        "Persist",
-        "ProposalsExpired",
-        "ProposalsLost",
-        "QuiescenceChanged",
-        "ReadFailed",
-        "ReadFailure",
-        "ReadReady",
-        "Role",
-        "RoleChanged",
-        "SendMessage",
-        "SnapshotChunkRequested",
-        "SnapshotDamaged",
-        "SnapshotInstalled",
-        "SnapshotNeeded",
-        "TransferFinished",
-        "TransferOutcome",
-    ),
-    "raft": ("Raft",),
-    "server.progress": ("ProgressState",),
-    "stats": ("Stats",),
-    "status": (
-        "PeerStatus",
-        "Status",
-    ),
-    "stored": ("HardState", "Snapshot", "SnapshotChunk", "SnapshotFile", "Stored"),
-}
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-
-
-def _load(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is not None:
-        value: object = getattr(_import(f"{__name__}.{home}"), name)
-        globals()[name] = value
-        return value
-    try:
-        if not name.startswith("_"):
-            return _import(f"{__name__}.{name}")
-    except ModuleNotFoundError as error:
-        if error.name != f"{__name__}.{name}":
-            raise
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load

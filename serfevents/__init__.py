@@ -56,63 +56,57 @@ deploy b'v1.2.3'
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from __future__ import annotations
-
-from importlib import import_module as _import
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from serfevents.config import Config
-    from serfevents.errors import (
-        DecodeError,
-        InvalidExpression,
-        NotRunning,
-        PayloadTooLarge,
-        QueueFull,
-        RotationRunning,
-        SerfEventsError,
-        UnknownQuery,
-        UnsupportedVersion,
-    )
-    from serfevents.expressions.tag_expressions import TagExpression, compile_expression
-    from serfevents.members import Member, is_valid_name
-    from serfevents.outputs import (
-        Broadcast,
-        Change,
-        ChangeKeyring,
-        Effect,
-        Event,
-        KeyChange,
-        KeysAnswered,
-        Kind,
-        LeaveMembership,
-        Left,
-        MembersChanged,
-        NameConflictDecided,
-        NameConflictSeen,
-        Output,
-        PayloadRejected,
-        QueryAcknowledged,
-        QueryAnswered,
-        QueryFinished,
-        QueryReceived,
-        Reconnect,
-        Rejoin,
-        Remember,
-        Rotation,
-        RotationAdvanced,
-        RotationStopped,
-        SendReply,
-        Stage,
-        UpdateMeta,
-        UserEventReceived,
-    )
-    from serfevents.queries import default_query_timeout
-    from serfevents.records import Address, Recovered
-    from serfevents.serfevents import SerfEvents
-    from serfevents.stats import Stats
-    from serfevents.status import Status
-    from serfevents.tags import decode_tags, encode_tags
+from serfevents.config import Config
+from serfevents.errors import (
+    DecodeError,
+    InvalidExpression,
+    NotRunning,
+    PayloadTooLarge,
+    QueueFull,
+    RotationRunning,
+    SerfEventsError,
+    UnknownQuery,
+    UnsupportedVersion,
+)
+from serfevents.expressions.tag_expressions import TagExpression, compile_expression
+from serfevents.members import Member, is_valid_name
+from serfevents.outputs import (
+    Broadcast,
+    Change,
+    ChangeKeyring,
+    Effect,
+    Event,
+    KeyChange,
+    KeysAnswered,
+    Kind,
+    LeaveMembership,
+    Left,
+    MembersChanged,
+    NameConflictDecided,
+    NameConflictSeen,
+    Output,
+    PayloadRejected,
+    QueryAcknowledged,
+    QueryAnswered,
+    QueryFinished,
+    QueryReceived,
+    Reconnect,
+    Rejoin,
+    Remember,
+    Rotation,
+    RotationAdvanced,
+    RotationStopped,
+    SendReply,
+    Stage,
+    UpdateMeta,
+    UserEventReceived,
+)
+from serfevents.queries import default_query_timeout
+from serfevents.records import Address, Recovered
+from serfevents.serfevents import SerfEvents
+from serfevents.stats import Stats
+from serfevents.status import Status
+from serfevents.tags import decode_tags, encode_tags
 
 __all__ = [
     "Address",
@@ -167,94 +161,3 @@ __all__ = [
     "encode_tags",
     "is_valid_name",
 ]
-
-# Names are imported on first use, so that importing one module does not load all modules.
-_HOMES = {
-    "config": ("Config",),
-    "errors": (
-        "DecodeError",
-        "InvalidExpression",
-        "NotRunning",
-        "PayloadTooLarge",
-        "QueueFull",
-        "RotationRunning",
-        "SerfEventsError",
-        "UnknownQuery",
-        "UnsupportedVersion",
-    ),
-    "expressions.tag_expressions": (
-        "TagExpression",
-        "compile_expression",
-    ),
-    "members": (
-        "Member",
-        "is_valid_name",
-    ),
-    "outputs": (
-        "Broadcast",
-        "Change",
-        "ChangeKeyring",
-        "Effect",
-        "Event",
-        "KeyChange",
-        "KeysAnswered",
-        "Kind",
-        "LeaveMembership",
-        "Left",
-        "MembersChanged",
-        "NameConflictDecided",
-        "NameConflictSeen",
-        "Output",
-        "PayloadRejected",
-        "QueryAcknowledged",
-        "QueryAnswered",
-        "QueryFinished",
-        "QueryReceived",
-        "Reconnect",
-        "Rejoin",
-        "Remember",
-        "Rotation",
-        "RotationAdvanced",
-        "RotationStopped",
-        "SendReply",
-        "Stage",
-        "UpdateMeta",
-        "UserEventReceived",
-    ),
-    "queries": ("default_query_timeout",),
-    "records": (
-        "Address",
-        "Recovered",
-    ),
-    "serfevents": ("SerfEvents",),
-    "stats": ("Stats",),
-    "status": ("Status",),
-    "tags": (
-        "decode_tags",
-        "encode_tags",
-    ),
-}
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-
-
-def _load(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is not None:
-        value: object = getattr(_import(f"{__name__}.{home}"), name)
-        globals()[name] = value
-        return value
-    try:
-        if not name.startswith("_"):
-            return _import(f"{__name__}.{name}")
-    except ModuleNotFoundError as error:
-        if error.name != f"{__name__}.{name}":
-            raise
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load

@@ -41,28 +41,22 @@ confidence band: a range that is likely to contain the true round trip time.
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from __future__ import annotations
-
-from importlib import import_module as _import
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from vivaldi.client import Client
-    from vivaldi.config import Config, Profile
-    from vivaldi.coordinate import Coordinate, Interval
-    from vivaldi.errors import (
-        DecodeError,
-        IncompatibleCoordinates,
-        InvalidCoordinate,
-        InvalidRtt,
-        Rejection,
-        SampleRejected,
-        VivaldiError,
-    )
-    from vivaldi.memory import Memory
-    from vivaldi.peers import Peers
-    from vivaldi.publishing import Publisher
-    from vivaldi.stats import Stats
+from vivaldi.client import Client
+from vivaldi.config import Config, Profile
+from vivaldi.coordinate import Coordinate, Interval
+from vivaldi.errors import (
+    DecodeError,
+    IncompatibleCoordinates,
+    InvalidCoordinate,
+    InvalidRtt,
+    Rejection,
+    SampleRejected,
+    VivaldiError,
+)
+from vivaldi.memory import Memory
+from vivaldi.peers import Peers
+from vivaldi.publishing import Publisher
+from vivaldi.stats import Stats
 
 __all__ = [
     "Client",
@@ -82,53 +76,3 @@ __all__ = [
     "Stats",
     "VivaldiError",
 ]
-
-# Names are imported on first use, so that importing one module does not load all modules.
-_HOMES = {
-    "client": ("Client",),
-    "config": (
-        "Config",
-        "Profile",
-    ),
-    "coordinate": (
-        "Coordinate",
-        "Interval",
-    ),
-    "errors": (
-        "DecodeError",
-        "IncompatibleCoordinates",
-        "InvalidCoordinate",
-        "InvalidRtt",
-        "Rejection",
-        "SampleRejected",
-        "VivaldiError",
-    ),
-    "memory": ("Memory",),
-    "peers": ("Peers",),
-    "publishing": ("Publisher",),
-    "stats": ("Stats",),
-}
-_HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-
-
-def _load(name: str) -> object:
-    home = _HOME_OF.get(name)
-    if home is not None:
-        value: object = getattr(_import(f"{__name__}.{home}"), name)
-        globals()[name] = value
-        return value
-    try:
-        if not name.startswith("_"):
-            return _import(f"{__name__}.{name}")
-    except ModuleNotFoundError as error:
-        if error.name != f"{__name__}.{name}":
-            raise
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load

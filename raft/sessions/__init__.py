@@ -34,11 +34,20 @@ Duplicate(session=5, serial=1, response=b'now 1')
 >>> session.answered(serial)
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.sessions.client import ClientSession, SessionFull
+from raft.sessions.outcomes import (
+    Duplicate,
+    Execute,
+    Outcome,
+    RequestMalformed,
+    SerialAhead,
+    SerialStale,
+    SessionClosed,
+    SessionExpired,
+    SessionRegistered,
+)
+from raft.sessions.remote import Attempt, CommandFailed, CommandFinished, RemoteClient
+from raft.sessions.replies import encode_reply
 from raft.sessions.requests import (
     OUTSTANDING_MAX,
     Close,
@@ -48,22 +57,7 @@ from raft.sessions.requests import (
     decode_request,
     encode_request,
 )
-
-if TYPE_CHECKING:
-    from raft.sessions.outcomes import (
-        Duplicate,
-        Execute,
-        Outcome,
-        RequestMalformed,
-        SerialAhead,
-        SerialStale,
-        SessionClosed,
-        SessionExpired,
-        SessionRegistered,
-    )
-    from raft.sessions.remote import Attempt, CommandFailed, CommandFinished, RemoteClient
-    from raft.sessions.replies import encode_reply
-    from raft.sessions.table import RETAINED_BYTES_MAX, SESSIONS_MAX, Sessions
+from raft.sessions.table import RETAINED_BYTES_MAX, SESSIONS_MAX, Sessions
 
 __all__ = [
     "OUTSTANDING_MAX",
@@ -93,22 +87,3 @@ __all__ = [
     "encode_reply",
     "encode_request",
 ]
-
-
-def _load(name: str) -> object:
-    """Return the attribute `name`. The import is deferred, because attrs is slow to import."""
-    if name not in __all__ and name not in {"outcomes", "table"}:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    # A `from` import would call this function recursively.
-    import raft.sessions.outcomes as outcomes  # noqa: PLC0415, PLR0402
-    import raft.sessions.remote as remote  # noqa: PLC0415, PLR0402
-    import raft.sessions.replies as replies  # noqa: PLC0415, PLR0402
-    import raft.sessions.table as table  # noqa: PLC0415, PLR0402
-
-    modules = {"outcomes": outcomes, "table": table}
-    homes = (outcomes, table, remote, replies)
-    return modules.get(name) or next(getattr(home, name) for home in homes if hasattr(home, name))
-
-
-if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.
-    __getattr__ = _load

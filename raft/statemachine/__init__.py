@@ -52,15 +52,31 @@ b'5'
 # - For a simple loop: `inline` runs both halves on one thread; `draining` and `driver` implement
 #   `pump`; `memory` has `MemoryStorage`.
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.outputs import DigestMismatch, Halted, SessionsEvicted, VersionActivated
+from raft.statemachine.application import (
+    AnyApplication,
+    Application,
+    ChunkedApplication,
+    SupportsCheckpoints,
+    SupportsDeadlines,
+    SupportsDigest,
+    SupportsIncrements,
+    SupportsQuery,
+    SupportsRestores,
+    SupportsTime,
+    SupportsUpgrade,
+    SupportsUrgency,
+    SupportsVersions,
+)
+from raft.statemachine.applying.applier import Applier
 from raft.statemachine.cluster.initial import advance_backup
 from raft.statemachine.draining import LoadableStorage
+from raft.statemachine.driver import pump
 from raft.statemachine.errors import ServerFailed
+from raft.statemachine.extended import Extended, for_extension
+from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.memory import MemoryStorage
 from raft.statemachine.outputs import (
     Apply,
     FailureCode,
@@ -74,28 +90,6 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.replicated.control import Control
 from raft.statemachine.settings import Settings
-
-if TYPE_CHECKING:
-    from raft.statemachine.application import (
-        AnyApplication,
-        Application,
-        ChunkedApplication,
-        SupportsCheckpoints,
-        SupportsDeadlines,
-        SupportsDigest,
-        SupportsIncrements,
-        SupportsQuery,
-        SupportsRestores,
-        SupportsTime,
-        SupportsUpgrade,
-        SupportsUrgency,
-        SupportsVersions,
-    )
-    from raft.statemachine.applying.applier import Applier
-    from raft.statemachine.driver import pump
-    from raft.statemachine.extended import Extended, for_extension
-    from raft.statemachine.inline import InlineStateMachine
-    from raft.statemachine.memory import MemoryStorage
 
 __all__ = [
     "AnyApplication",
@@ -137,20 +131,3 @@ __all__ = [
     "for_extension",
     "pump",
 ]
-
-
-def _load(name: str) -> object:
-    """Load on first use what a program with its own replica and driver does not need."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raft.statemachine import application, driver, extended, inline, memory  # noqa: PLC0415
-
-    return (vars(application) | vars(driver) | vars(extended) | vars(inline) | vars(memory))[name]
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load
