@@ -42,6 +42,26 @@ UNRESTRICTED: Final = Unrestricted.UNRESTRICTED
 The value is intended for the application's internal watches.
 """
 
+
+class Omitted(StrEnum):
+    """The default of `actor`, which is valid only while access control is off.
+
+    The anonymous token would be a bad default, because its watch silently omits the denied keys.
+    """
+
+    OMITTED = "omitted"
+
+    def __repr__(self) -> str:
+        return self.name
+
+
+OMITTED: Final = Omitted.OMITTED
+
+NEEDS_ACTOR: Final = (
+    "access control is enabled, so a watch or blocking query needs `actor`: pass a token's accessor"
+    " ID, None for the anonymous token, or kvstore.UNRESTRICTED"
+)
+
 Actor: TypeAlias = str | None
 
 
@@ -77,7 +97,8 @@ class WatchSpec:
             interval must be positive; None disables these periodic batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. A batch omits
             the keys that the token may not read when it is polled. None selects the anonymous
-            token, as in `Store.query`, and `UNRESTRICTED` permits all keys.
+            token, as in `Store.query`, and `UNRESTRICTED` permits all keys. It is required if
+            access control is enabled.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.
@@ -98,7 +119,7 @@ class WatchSpec:
     coalesce: bool = False
     pending_max: int = 1024
     progress_interval: float | None = None
-    actor: Actor = None
+    actor: Actor = OMITTED
     may_lag: bool = False
 
     def __attrs_post_init__(self) -> None:
@@ -176,7 +197,7 @@ def is_hidden(spec: WatchSpec) -> bool:
 
 def check_visible(spec: WatchSpec, actor: Actor) -> None:
     """Refuse a token's watch of hidden keys. The token's rules are not checked here."""
-    if isinstance(actor, Unrestricted):
+    if actor is UNRESTRICTED or actor is OMITTED:
         return
     check_actor(actor)
     if actor is not None and is_hidden(spec):
@@ -194,9 +215,9 @@ class WatchBatch:
             cannot report all changes, so the caller must read the watched keys again, at `revision`
             or later. A watch is lost if changes were compacted before the watch read them, or if
             `Watches.reset` replaced the store. A watch is also lost if `from_revision` was ahead of
-            the store and `may_lag` was false. "closed" means that the watch's ACL token is unknown
-            or has expired. If access control is enabled, a watch is also closed if it uses the
-            anonymous token and selects hidden keys (reserved keys that start with a NUL character).
+            the store and `may_lag` was false. "closed" means that access control rejects the watch:
+            its token is unknown or has expired, it has no `actor`, or it uses the anonymous token
+            and selects hidden keys (reserved keys that start with a NUL character).
         revision: The revision up to which the watch has reported all changes. To resume in a new
             watch, set `from_revision` to `revision + 1`. In a "lost" batch, `revision` is instead
             the oldest revision that can be read. In a "closed" batch, `revision` is the store's
@@ -208,6 +229,7 @@ class WatchBatch:
         fragment: Whether the last revision has too many events for one batch and continues in the
             next batch.
         final: Whether the watch has ended.
+        reason: In a "closed" batch, a message that says why. Otherwise "".
     """
 
     watch: int
@@ -217,6 +239,7 @@ class WatchBatch:
     more: bool = False
     fragment: bool = False
     final: bool = False
+    reason: str = ""
 
 
 @attrs.frozen

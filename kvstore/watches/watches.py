@@ -35,14 +35,17 @@ from kvstore.config import INTEGER_MAX
 from kvstore.copying import NoShallowCopy
 from kvstore.entry import DIRECTORY
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
-from kvstore.results import Applied
+from kvstore.refusals import Denied
+from kvstore.results import Applied, Result
 from kvstore.store import Store
 from kvstore.watches.cursor import Filter, Shared, WatchCursor
 from kvstore.watches.groups import Groups, Watcher
 from kvstore.watches.index import UNKNOWN
 from kvstore.watches.values import (
+    NEEDS_ACTOR,
+    OMITTED,
+    UNRESTRICTED,
     Actor,
-    Unrestricted,
     WaitDone,
     WatchBatch,
     WatchSpec,
@@ -94,6 +97,8 @@ class Watches(NoShallowCopy):
         self._all: dict[int, Watcher] = {}
         # The watchers that `_suspend` has taken out of the index, as they ignore new changes.
         self._suspended: dict[int, Watcher] = {}
+        # The watchers without an actor, which end when access control is enabled.
+        self._without_actor: dict[int, Watcher] = {}
         # Invariant: this is greater than every ID that has been used.
         self._next_id = 1
         # IDs of watches with something to poll, in the order in which they became ready.
@@ -200,12 +205,14 @@ class Watches(NoShallowCopy):
         Raises:
             WatchExists: The ID is already in use.
             TooManyWatches: The number of watches and blocking queries has reached `watches_max`.
-            TypeError: An argument has the wrong type.
+            TypeError: An argument has the wrong type, or access control is enabled and `spec` has
+                no `actor`.
             ValueError: `now` or `id` is out of range.
         """
         if type(spec) is not WatchSpec:
             raise TypeError(f"spec must be a WatchSpec, not {type(spec).__name__}")
         check_seconds("now", now)
+        self._check_given(spec.actor)
         id_ = self._claim(id)
         self._now = max(self._now, now)
         self._distribute()
@@ -217,7 +224,7 @@ class Watches(NoShallowCopy):
                 cursor.lose()
             elif (first := history.first_after(spec.from_revision - 1)) < history.sequence:
                 cursor.go_on_at(first)
-        self._add(cursor)
+        self._add(cursor, spec.actor)
         if not cursor.idle:
             self._ready[id_] = None
         if spec.progress_interval is not None:
@@ -231,7 +238,7 @@ class Watches(NoShallowCopy):
         now: float,
         *,
         timeout: float | None = None,
-        actor: Actor = None,
+        actor: Actor = OMITTED,
         id: int | None = None,  # noqa: A002
     ) -> int:
         """Start a blocking query and return its ID.
@@ -252,14 +259,15 @@ class Watches(NoShallowCopy):
                 None for no timeout.
             actor: The accessor ID of the ACL token whose permissions apply, as in `WatchSpec`. If
                 the token may not run the query at all, the query completes immediately and its
-                result is a `Refusal`.
+                result is a `Refusal`. So is the result of a query without `actor` that is waiting
+                when access control is enabled.
             id: The ID to use, 0 or more; None for the next free ID.
 
         Raises:
             WatchExists: The ID is already in use.
             TooManyWatches: The number of watches and blocking queries has reached `watches_max`.
-            TypeError: `query` is not a `Get`, `Range`, `Count` or `Keys` command, or an argument
-                has the wrong type.
+            TypeError: `query` is not a `Get`, `Range`, `Count` or `Keys` command, an argument
+                has the wrong type, or access control is enabled and `actor` is omitted.
             ValueError: The query's key, prefix or range is invalid, an argument is out of range, or
                 `actor` is an accessor ID and the query selects hidden keys (keys that begin with
                 NUL).
@@ -273,11 +281,12 @@ class Watches(NoShallowCopy):
             if timeout < 0:
                 raise ValueError(f"timeout must be 0 or more, not {timeout}")
         check_visible(spec, actor)
+        self._check_given(actor)
         id_ = self._claim(id)
         self._now = max(self._now, now)
         self._distribute()
         wait = Wait(id_, query, spec, index, actor)
-        self._add(wait)
+        self._add(wait, actor)
         if self._is_news(wait, {}) or self._is_denied(wait):
             self._finish(wait)
         elif timeout is not None:
@@ -313,10 +322,10 @@ class Watches(NoShallowCopy):
         self._distribute()
         if isinstance(watcher, Wait):
             return self._poll_wait(watcher)
-        readable, allowed = self._readable(watcher.spec)
-        if not allowed:
+        readable, rejection = self._readable(watcher.spec)
+        if rejection:
             self._remove(id)
-            return WatchBatch(id, "closed", self._newest, final=True)
+            return WatchBatch(id, "closed", self._newest, final=True, reason=rejection)
         history = self._store.state.tree.history
         batch = watcher.poll(history, self._end, self._newest, events_max, readable)
         if batch is not None and batch.final:
@@ -429,6 +438,17 @@ class Watches(NoShallowCopy):
 
     # --- internals
 
+    def _check_given(self, actor: Actor) -> None:
+        if actor is OMITTED and self._store.state.guarded:
+            raise TypeError(NEEDS_ACTOR)
+
+    def _wake_those_without_actor(self) -> None:
+        for id_, watcher in self._without_actor.items():
+            self._ready[id_] = None
+            if isinstance(watcher, Wait):
+                watcher.is_ready = True
+        self._without_actor.clear()
+
     def _check_own(self, change: Change) -> None:
         """Raise ValueError if a command was applied to a store other than the watched store.
 
@@ -477,6 +497,8 @@ class Watches(NoShallowCopy):
     def _distribute(self) -> None:
         """Pass the store's new changes to the watches and blocking queries on the changed keys."""
         history = self._store.state.tree.history
+        if self._without_actor and self._store.state.guarded:
+            self._wake_those_without_actor()
         if self._suspended:
             self._restore_suspended()
         changes, self._gathered = self._gathered, []
@@ -578,7 +600,10 @@ class Watches(NoShallowCopy):
         if not wait.is_ready:
             return None
         self._remove(wait.id)
-        if isinstance(wait.actor, Unrestricted):
+        result: Result
+        if wait.actor is OMITTED and self._store.state.guarded:
+            result = Denied("get", "", NEEDS_ACTOR)
+        elif wait.actor is OMITTED or wait.actor is UNRESTRICTED:
             result = self._store.read(wait.query)
         else:
             result = self._store.query(wait.query, actor=wait.actor)
@@ -610,7 +635,7 @@ class Watches(NoShallowCopy):
         reveal the change to an unauthorised client.
         """
         state = self._store.state
-        if isinstance(wait.actor, Unrestricted) or not state.guarded:
+        if wait.actor is UNRESTRICTED or not state.guarded:
             return False
         authorizer = state.acl.authorizer(wait.actor, state.clock)
         if authorizer is None or is_hidden(wait.spec):
@@ -625,15 +650,19 @@ class Watches(NoShallowCopy):
         wait.is_ready = True
         self._ready[wait.id] = None
 
-    def _readable(self, spec: WatchSpec) -> tuple[Filter, bool]:
-        """Return a watch's `(filter, is_allowed)`. A filter of None passes every key."""
+    def _readable(self, spec: WatchSpec) -> tuple[Filter, str]:
+        """Return a watch's filter, where None passes every key, and any reason to close it."""
         state, actor = self._store.state, spec.actor
-        if isinstance(actor, Unrestricted) or not state.guarded:
-            return None, True
+        if actor is UNRESTRICTED or not state.guarded:
+            return None, ""
+        if actor is OMITTED:
+            return None, NEEDS_ACTOR
         if is_hidden(spec):
-            return None, False
+            return None, "the anonymous token cannot watch hidden keys: pass actor=UNRESTRICTED"
         authorizer = state.acl.authorizer(actor, state.clock)
-        return (None, False) if authorizer is None else (authorizer.filter_keys, True)
+        if authorizer is None:
+            return None, f"the token {actor!r} is unknown or has expired"
+        return authorizer.filter_keys, ""
 
     def _claim(self, id_: int | None) -> int:
         """Return `id_`, or the next free ID if `id_` is None."""
@@ -653,13 +682,16 @@ class Watches(NoShallowCopy):
             raise UnknownWatch(id_)
         return watcher
 
-    def _add(self, watcher: Watcher) -> None:
+    def _add(self, watcher: Watcher, actor: Actor) -> None:
         self._all[watcher.id] = watcher
+        if actor is OMITTED:
+            self._without_actor[watcher.id] = watcher
         self._next_id = max(self._next_id, watcher.id + 1)
         self._groups.add(watcher)
 
     def _remove(self, id_: int) -> None:
         watcher = self._all.pop(id_)
+        self._without_actor.pop(id_, None)
         if self._suspended.pop(id_, None) is None:
             self._groups.remove(watcher)
         self._ready.pop(id_, None)

@@ -202,8 +202,39 @@ def test_key_rules_do_not_open_hidden_keys_to_an_anonymous_watch():
     assert seen_by(store, "\0catalog/node", actor=None) == (False, False)
 
 
-def test_an_omitted_actor_is_the_anonymous_token(guarded):
-    assert seen_by(guarded, "db/password") == (False, False)
+def test_access_control_needs_an_actor(guarded):
+    hub = Watches(guarded)
+    with pytest.raises(TypeError, match="needs `actor`"):
+        hub.watch(WatchSpec(prefix=""), 0.0)
+    with pytest.raises(TypeError, match="needs `actor`"):
+        hub.wait(Get("db/password"), 0, 0.0)
+    assert len(hub) == 0
+
+
+def test_without_access_control_an_omitted_actor_reads_every_key():
+    assert seen_by(store_with("\0catalog/node"), "\0catalog/node") == (True, True)
+
+
+@pytest.mark.parametrize("replace", [None, Watches.reset, Watches.advance])
+def test_enabling_access_control_ends_the_watches_without_an_actor_at_once(replace):
+    store = store_with("db/password")
+    hub = Watches(store)
+    hub.cancel(hub.watch(WatchSpec(prefix=""), 0.0))
+    watch = hub.watch(WatchSpec(prefix=""), 0.0)
+    wait = hub.wait(Get("db/password"), store.applied_index, 0.0)
+    other = hub.watch(WatchSpec(prefix="", actor=UNRESTRICTED), 0.0)
+    if replace:
+        store = store_with("db/password")
+    store.apply(Configure(attrs.evolve(store.config, acl=AclMode.DENY)))
+    if replace:
+        replace(hub, store)
+    assert {watch, wait} <= set(hub.ready())
+    batch, result = hub.poll(watch), hub.poll(wait).result
+    assert (batch.kind, batch.final, batch.events) == ("closed", True, ())
+    assert isinstance(result, Denied)
+    assert "needs `actor`" in batch.reason == result.reason
+    assert len(hub) == 1
+    assert getattr(hub.poll(other), "kind", None) != "closed"
 
 
 # --- truth values

@@ -512,7 +512,8 @@ def test_keys_that_an_actor_may_not_read_are_omitted() -> None:
     assert rig.hub.progress(watch) == 3
     acl.drop_token("alice")
     rig.hub.publish(rig.store.apply(Put("b", b"2"), actor="root"))
-    assert rig.batch(watch) == WatchBatch(watch, "closed", 4, final=True)
+    reason = "the token 'alice' is unknown or has expired"
+    assert rig.batch(watch) == WatchBatch(watch, "closed", 4, final=True, reason=reason)
 
 
 @pytest.mark.parametrize("has_new_keys", [False, True])
