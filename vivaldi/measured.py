@@ -65,6 +65,8 @@ def read_table(text: str) -> tuple[tuple[tuple[float, ...], ...], tuple[str, ...
     >>> read_table("paris;london\n0;10,5\n10,5;-1")
     (((0.0, 10.5), (10.5, nan)), ('paris', 'london'))
     """
+    if "\0" in text:
+        raise ValueError("the file has zero bytes, as in UTF-16: save it as UTF-8")
     lines = [
         (number, line.strip(" \f\r\n"))
         for number, line in enumerate(re.split(r"\r\n|\r|\n", text), 1)

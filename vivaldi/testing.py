@@ -178,9 +178,9 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     r"""Parse a square matrix of round trip times, in which each line of `text` is one row.
 
     Args:
-        text: The matrix as a string, or as the bytes of a file in UTF-8.
-            White space, commas, semicolons or tabs separate the numbers.
-            Numbers may have decimal commas, and the first row and column may contain node names.
+        text: The matrix as a string, or as the bytes of a file in UTF-8. White space, commas,
+            semicolons or tabs separate the numbers. Numbers may have decimal commas, and the first
+            row and column may contain node names.
             Lines that start with `#` are comments, except for spreadsheet errors such as `#N/A`. To
             mark a pair of nodes as unmeasured, write -1, `nan`, `inf` or `NA`, or leave the cell
             empty.

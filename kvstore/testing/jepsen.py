@@ -119,6 +119,8 @@ def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation
             did not invoke.
     """
     text = _text(log)
+    if (zero := text.find("\0")) >= 0:
+        raise LogError(_line(text, zero), "the file has zero bytes, as in UTF-16: save it as UTF-8")
     reader = _Reader()
     try:
         for step in _steps_of_maps(text) if _MAPS.match(text) else _steps_of_lines(text):
@@ -156,7 +158,8 @@ def _decoded(data: bytes) -> str:
     try:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        raise LogError(data.count(b"\n", 0, error.start) + 1, str(error)) from None
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise LogError(line, f"{error}: save the file as UTF-8") from None
 
 
 def _line(text: str, place: int) -> int:

@@ -6,6 +6,7 @@ import argparse
 from collections.abc import Sequence
 from pathlib import Path
 
+from shoal.parsing.text import read_text_file
 from shoal.process.arguments import Parser, natural
 from shoal.visualise.film import Film, Record, Stage
 from shoal.visualise.page import page
@@ -95,11 +96,11 @@ def _films(options: argparse.Namespace, parser: Parser) -> list[Film]:
 def _read(name: str, parser: Parser) -> list[Record]:
     """Return the trace records in the file `name`; exit with a usage error if it is invalid."""
     try:
-        text = Path(name).read_text(encoding="utf-8-sig")
+        text = read_text_file(name)
         return read_records(text.split("\n"), f"{name}, line")
     except RecordError as error:
         parser.error(str(error))
-    except UnicodeDecodeError:
-        parser.error(f"{name}: not a UTF-8 text file")
+    except ValueError as error:
+        parser.error(f"{name}: not a UTF-8 text file: {error}")
     except OSError as error:
         parser.error(f"can't read {name}: {error.strerror}")

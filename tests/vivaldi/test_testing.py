@@ -303,6 +303,7 @@ def test_a_matrix_is_read_as_people_write_it(text: str | bytes, expected: object
             "milliseconds: half of the round trips are above 9000. Pass unit=1e-6 if",
         ),
         (b"Z\xfcrich Paris\n0 1\n1 0", "'utf-8' codec can't decode byte 0xfc"),
+        ("0 1\n1 0".encode("utf-16-be"), "zero bytes, as in UTF-16"),
     ],
 )
 def test_an_invalid_or_ambiguous_matrix_is_rejected_with_the_reason(

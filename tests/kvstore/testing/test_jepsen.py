@@ -202,6 +202,8 @@ def test_invalid_history_is_refused_with_line_and_reason(text: str, line: int, r
 def test_a_file_that_is_not_utf_8_is_refused() -> None:
     with pytest.raises(LogError, match="line 1: 'utf-8' codec can't decode"):
         read_jepsen_log(gzip.compress(LOG.encode()))
+    with pytest.raises(LogError, match="line 1: the file has zero bytes, as in UTF-16"):
+        read_jepsen_log(LOG.encode("utf-16-le"))
 
 
 @pytest.mark.parametrize(
