@@ -414,7 +414,7 @@ class Configuration:
         Args:
             portable: Whether to omit `cluster_id` and `removed`. If they are omitted and the
                 configuration has no addresses or metadata, the result has format version 1, which
-                older servers can decode.
+                is the form in the log and on the wire.
         """
         votes = (
             self.voters,

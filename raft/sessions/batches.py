@@ -5,7 +5,8 @@ the same form and order. An empty value is an omitted reply, whose command may h
 No part of an invalid batch is executed, and an invalid reply counts as lost.
 
 No msgpack value begins with `0xC1`, so a server that does not know batches takes one for a single
-malformed request.
+malformed request. Only `RaftDriver` accepts batches, so a client falls back to single requests at a
+server with another driver.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@
 
 A job's key holds only the application's value, so a job of the maximum size can be moved. Each
 claim increments that key's version, which added to `ATTEMPTS` counts the attempts. A due job is
-claimed where it is. Keys of any other form belong to nested queues, or to workers of version 0.5,
-which write `claims/markers/UUID`.
+claimed where it is. Keys of any other form belong to nested queues, or are the
+`claims/markers/UUID` that Shoal 0.5 stored.
 
 A leading zero in `ATTEMPTS` marks a suspect; see `isolation`. A suspect may be claimed without
 running, so `Queue.work` ignores its version, and counts an attempt by moving it to a new key.

@@ -4,8 +4,8 @@ A server's own delay cannot show that, because overload or slow disks may delay 
 server with a delay therefore starts a round: it asks the other voters to respond once they have
 applied its newest entry. It is slow if it takes several times as long as a quorum of them.
 
-A follower whose messages are lost gets no such response, and neither does one whose peers run an
-earlier release. It tells the two apart with an empty proposal, which every leader answers.
+A follower whose messages are lost gets no such response. It confirms the loss with an empty
+proposal, which every leader answers.
 """
 
 from __future__ import annotations

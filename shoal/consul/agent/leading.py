@@ -193,12 +193,7 @@ class Leadership:
         await self._allow_values(settings.kv_max_value_size)
 
     async def _allow_values(self, largest: int) -> None:
-        """Increase the store's maximum value size to `largest` bytes, if the limit is lower.
-
-        This method uses the key-value store's `Configure` command, because servers that run an
-        older release also understand that command. The change is therefore safe during a rolling
-        upgrade.
-        """
+        """Increase the store's maximum value size to `largest` bytes, if the limit is lower."""
         replica = self._node.replica_here
         assert replica is not None
         config = replica.store.config

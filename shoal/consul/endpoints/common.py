@@ -71,9 +71,9 @@ async def need_write(agent: Agent, request: Request) -> None:
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
     """Reject ACL rules that only a stored policy may have; see `GrantsNothing`.
 
-    This check must run before the write is proposed. Older Shoal versions accept such rules, so a
-    check at the time when the log entry is applied would make the servers' states diverge. All
-    other errors in the rules are detected later, when the log entry is applied.
+    This check must run before the write is proposed. Stored log entries can have such rules, and
+    must replay with the same effect. All other errors in the rules are detected later, when the log
+    entry is applied.
     """
     try:
         read_rules(text, legacy=legacy, is_new=True)

@@ -1,11 +1,10 @@
-"""Checks a write's ACL permissions before the write is replicated, during a rolling upgrade.
+"""Checks a write's ACL permissions before the write is replicated, while version 1 is active.
 
-A client needs permission for each record that its write changes. Older servers omit some of these
-per-record checks. All servers must apply a log entry identically. Until the last server is
-upgraded, all servers therefore apply log entries without these per-record checks. In the meantime,
-an upgraded server checks the writes that arrive at its own HTTP API. The server performs a dry run
-of each write, with the per-record checks enabled. If a permission is missing, the server rejects
-the write instead of sending the write to the leader.
+A client needs permission for each record that its write changes. Under version 1, applying an entry
+omits some of these checks, and stored logs must replay with the same effect. Every new cluster has
+that version until it activates a later one. Meanwhile, a server makes a dry run of each write that
+arrives at its HTTP API, with all checks. If a permission is missing, the server rejects the write
+instead of sending it to the leader.
 """
 
 from __future__ import annotations
@@ -24,10 +23,7 @@ from shoal.consul.state.replica import ConsulReplica
 def is_needed(replica: ConsulReplica, token: str) -> bool:
     """Return whether a write needs a dry run that checks the permissions of the ACL `token`.
 
-    Older servers do not check the permission for each record that a write changes. All servers must
-    apply the log identically, so newer servers also skip these checks during a rolling upgrade. A
-    dry run then makes the checks before the write is proposed. A write with the servers' internal
-    token never needs the dry run.
+    A write with the servers' internal token never needs it.
     """
     return not replica.covers_records and replica.secret not in {"", token}
 

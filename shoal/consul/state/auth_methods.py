@@ -1,8 +1,7 @@
 """Reads and writes auth methods, binding rules, and the ACL tokens that logins create.
 
-Older Shoal releases have no auth methods, and reject log entries that call this module's functions.
-Until all servers are upgraded, the upgraded servers therefore also reject logins, and reject
-changes to auth methods and binding rules. Otherwise the replicas would diverge.
+Until the version that has auth methods is active, logins and changes to auth methods and binding
+rules are rejected, because stored entries must replay with the same effect.
 
 The behavior follows Consul's HTTP API documentation and the responses of Consul 1.7.3.
 """

@@ -399,7 +399,7 @@ class ConsulReplica(Replica):
         def apply(command: Command) -> Result:
             _check_asked(call, access)
             if not covers_records and (refusal := _refusal(command)) is not None:
-                # Take the same steps as older servers, whose store rejects the value.
+                # Stored entries of version 1 must replay with the same steps and result.
                 self._apply(index, Noop(), now, largest)
                 return refusal
             if self._pending is not None and type(command) is Invalidate:
@@ -515,7 +515,7 @@ def _check_asked(call: Call, access: Access) -> None:
 
 @attrs.frozen
 class _TooLargeYet(TooLarge):
-    """A value is rejected because it is too large for servers that still run an older release."""
+    """A value is rejected because it is too large while version 1 is active."""
 
     def __str__(self) -> str:
         return f"{TooLarge.__str__(self)} until all servers are upgraded"
@@ -524,7 +524,7 @@ class _TooLargeYet(TooLarge):
 def _refusal(command: Command) -> TxnFailed | None:
     """Return a `TxnFailed` if a value in `command` exceeds `VALUE_SIZE_MAX`; otherwise None.
 
-    `VALUE_SIZE_MAX` is the largest value size that servers on an older release accept.
+    `VALUE_SIZE_MAX` is the largest value size that an entry of version 1 can store.
     """
     for number, operation in enumerate(command.then if isinstance(command, Txn) else (command,)):
         size = len(getattr(operation, "value", None) or b"")

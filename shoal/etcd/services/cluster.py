@@ -39,7 +39,7 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: tag's value is a comma-separated list.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The feature level that servers of Shoal 0.4 expect in each other's attributes.
+#: `Attributes.level`. Servers of 1.7 publish a member's attributes again if theirs differ.
 LEVEL = 2
 
 

@@ -80,7 +80,7 @@ def _publish(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
 
 
 def _checksum(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
-    """Ignore the checksum that a leader of Shoal 0.3 publishes."""
+    """Ignore a checksum, which occurs in the stored logs of Shoal 0.3."""
     return state.etcd.revision, None
 
 

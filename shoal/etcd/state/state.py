@@ -25,7 +25,7 @@ class Attributes(NamedTuple):
         name: The server's name.
         client_urls: The server's client URLs, separated by commas.
         peer_urls: The server's peer URLs, separated by commas.
-        level: Read only by releases up to 0.4.
+        level: Unused, but part of each stored member.
     """
 
     name: str = ""

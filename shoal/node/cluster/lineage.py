@@ -2,8 +2,7 @@
 
 A bootstrapped cluster's ID has 16 hexadecimal digits. A recovered or restored cluster's ID is
 `ORIGIN-TIME-NONCE`: the ID of the bootstrapped cluster from which its data descends, the time of
-the recovery in microseconds, and random digits. Gossip, backups and data directories already carry
-the ID, and Shoal 0.4 passes it on unchanged.
+the recovery in microseconds, and random digits. Gossip, backups and data directories carry the ID.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ class Code(msgspec.Struct, array_like=True, frozen=True, order=True):
 class Command(msgspec.Struct, array_like=True, frozen=True):
     """The releases of a command, and the types of the parameters that all of them accept.
 
-    `parameters` is None for a server of Shoal 0.4, which publishes no types.
+    `parameters` is None in a manifest that Shoal 0.4 stored, which has no types.
     """
 
     codes: tuple[Code, ...]
@@ -61,7 +61,7 @@ class Contract(msgspec.Struct, array_like=True, frozen=True):
     """A class, or what several classes have in common.
 
     Attributes:
-        state: The stored format; empty for a server of Shoal 0.4.
+        state: The stored format; empty in a manifest that Shoal 0.4 stored.
         migration: The code of `migrate_snapshot`; None unless all classes have the same.
         pythons: The minor versions of Python that run the classes.
     """

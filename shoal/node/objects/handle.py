@@ -243,7 +243,7 @@ class Replicated(Generic[_T]):
         finds a new object.
 
         Raises:
-            NotDeployed: An upgrade from Shoal 0.4 is not complete.
+            NotDeployed: Store version 3 is not active yet.
             NoAnswer: The cluster did not answer within the node's timeout; nothing was changed.
             OutcomeUnknown: The request was sent, but no response arrived.
         """

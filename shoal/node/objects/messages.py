@@ -63,8 +63,8 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
         parameters: The names of the arguments that the caller has passed.
         data: The encoded arguments.
         more: The encoded arguments of each additional call in a batch.
-        fingerprints: The voters' fingerprints of the command, by declared version, for Shoal 0.4.
-            It is empty in the entries of Shoal 0.3.
+        fingerprints: The voters' fingerprints of the command, by declared version. An entry
+            without them replays as one that Shoal 0.3 stored, so each new entry needs them.
         seen: For a watch, the `response_hash` of the result that the caller already has.
         contract: The `checksum` of the contract under which the leader admitted the call; 0 if
             only `fingerprints` apply.

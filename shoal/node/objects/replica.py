@@ -2,12 +2,10 @@
 
 Other threads execute the objects' log entries. Like a key-value
 command, an object's command also goes to the Raft session table and to the key-value store. The
-store rejects the command as unknown. This rejection is intended: a server that runs Shoal 0.1 has
-no objects, and its store rejects the command in the same way. The store and the session table
-therefore stay identical on servers that run different releases.
+store rejects the command as unknown. Stored logs depend on that rejection, because it is part of
+the store's and the session table's state.
 
-A snapshot without objects is a plain `Replica` snapshot. Otherwise it has this format, which Shoal
-0.1 rejects:
+A snapshot without objects is a plain `Replica` snapshot. Otherwise it has this format:
 
     version (1 byte with the value 1), number of objects (8 bytes)
     for each object: its name, its header and its state, each preceded by its size (8 bytes)

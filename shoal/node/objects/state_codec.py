@@ -14,7 +14,7 @@ MessagePack data. The frames follow this grammar:
          | ITEM(key) value            # one item that is itself a large container
 
 A frame's kind is written in two bytes if the frame has an integer whose annotation is `float` or
-`Decimal`. Shoal 0.3 reads both forms alike, but would reject another field.
+`Decimal`.
 """
 
 from __future__ import annotations
@@ -321,7 +321,7 @@ class StateCodec:
         return frames
 
     def at_default(self, instance: object) -> list[str]:
-        """Return the attributes that have their initial value, which Shoal 0.4 can drop."""
+        """Return the attributes that have their initial value, which a later class may lack."""
         return [
             name
             for name, (initial, data) in self._defaults.items()

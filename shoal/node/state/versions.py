@@ -73,7 +73,7 @@ INITIAL: Final = 1
 #: The store versions that this release supports.
 VERSIONS: Final = {1: _V1, 2: _V2, 3: _V3}
 
-#: A range that servers up to 1.7 publish, and that is never activated.
+#: A range in stored control records. It is never activated, and must stay hidden.
 COMPLETE: Final = "store.complete"
 
 

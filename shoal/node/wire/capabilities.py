@@ -29,6 +29,7 @@ class Capabilities(NamedTuple):
 
     Attributes:
         feature_level: The highest `kvstore` feature level whose results the sender can decode.
+            Servers of 1.7 read a client's.
         store_version: The store version that is active on a server; 0 if it is not stated.
         cluster: A server's cluster ID; "" if it has none or does not state it.
     """

@@ -97,8 +97,7 @@ class FrameParser:
 if TYPE_CHECKING:
     from raft import Config
 
-#: The default maximum size of a log entry in bytes. An entry of this size fits into the smaller
-#: frames of older servers, which may be in the same cluster.
+#: The default maximum size of a log entry in bytes. With its headers, it fits into 4 MiB.
 ENTRY_BYTES_MAX: Final = (4 << 20) - (1 << 16)
 
 #: Maximum size in bytes of the header that precedes a client's command in a log entry. The header
