@@ -119,8 +119,8 @@ def read_jepsen_log(log: str | bytes | Iterable[str | bytes]) -> tuple[Operation
             did not invoke.
     """
     text = _text(log)
-    if (zero := text.find("\0")) >= 0:
-        raise LogError(_line(text, zero), "the file has zero bytes, as in UTF-16: save it as UTF-8")
+    if "\0" in text[:2]:  # Later ones are noise, such as a crash leaves in a log.
+        raise LogError(1, "the file has zero bytes, as in UTF-16: save it as UTF-8")
     reader = _Reader()
     try:
         for step in _steps_of_maps(text) if _MAPS.match(text) else _steps_of_lines(text):
