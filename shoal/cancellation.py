@@ -6,8 +6,10 @@ import asyncio
 import gc
 import sys
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
+
+_T = TypeVar("_T")
 
 
 class _CountingInterruption:
@@ -105,6 +107,41 @@ else:  # pragma: no cover - delete this branch with Python 3.12
         return is_gathering or (awaited is not None and awaited.cancelled())
 
 
+def find_survivors(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
+    """Return the tasks to cancel again, so that a cancelled task ends, but no cleanup is cut."""
+    if is_unwinding(task):  # Spare the tasks that its cleanup has started.
+        children = [each for each in (*_awaited_tasks(task), *_timed(task)) if each.cancelling()]
+    elif not (children := list(filter(_reaches_cleanup, _awaited_tasks(task)))):
+        return [task]
+    return [each for child in children for each in find_survivors(child)]
+
+
+def _reaches_cleanup(task: asyncio.Task[Any]) -> bool:
+    return is_unwinding(task) or any(map(_reaches_cleanup, _awaited_tasks(task)))
+
+
+def _awaited_tasks(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
+    """Yield the tasks that `task` awaits directly, in `gather`, or at the exit of a `TaskGroup`.
+
+    No public function tells.
+    """
+    pending = [awaited := getattr(task, "_fut_waiter", None)]
+    for group in set(_referents(task, asyncio.TaskGroup)):
+        if awaited is not None and awaited is getattr(group, "_on_completed_fut", None):
+            pending += getattr(group, "_tasks", ())
+    for each in pending:
+        pending += getattr(each, "_children", ())
+        if isinstance(each, asyncio.Task) and not each.done():
+            yield each
+
+
+def _timed(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
+    """Yield the task that Python 3.11's `wait_for` is running for `task`."""
+    for each in _chain(task):
+        if getattr(each, "cr_code", None) is asyncio.wait_for.__code__:
+            yield from (it for it in gc.get_referents(each) if type(it) is asyncio.Task)
+
+
 def is_unwinding(task: asyncio.Task[Any]) -> bool:
     return any(isinstance(each, asyncio.CancelledError) for each in handled_exceptions(task))
 
@@ -116,10 +153,18 @@ def handled_exceptions(task: asyncio.Task[Any]) -> Iterator[BaseException]:
     exception's `__context__` is no substitute: an enclosing handler replaces it, and `gather` can
     drop it.
     """
+    return _referents(task, BaseException)
+
+
+def _referents(task: asyncio.Task[Any], kind: type[_T]) -> Iterator[_T]:
+    # `isinstance` would evaluate a lazy proxy among the coroutine's variables.
+    return (it for it in gc.get_referents(*_chain(task)) if issubclass(type(it), kind))
+
+
+def _chain(task: asyncio.Task[Any]) -> Iterator[object]:
     awaitable: object = task.get_coro()
     while awaitable is not None:
-        # `isinstance` would evaluate a lazy proxy among the coroutine's variables.
-        yield from (it for it in gc.get_referents(awaitable) if issubclass(type(it), BaseException))
+        yield awaitable
         awaitable = _awaited_by(awaitable)
 
 

@@ -79,11 +79,12 @@ def test_a_block_that_outlives_its_hold_logs_an_error_at_once(caplog, cause, cle
     async def test(rig, store):
         with pytest.raises(shoal.LockLost):  # noqa: PT012
             async with store.lock("job", ttl=8):
-                with suppress(asyncio.CancelledError):
+                try:
                     rig.cut(store.name) if cause == "outage" else await store.delete("job")
                     await asyncio.sleep(60)
-                await asyncio.sleep(cleanup)  # A second cancellation would end this.
-                assert len(logged(caplog, logging.ERROR)) == errors
+                finally:
+                    await asyncio.sleep(cleanup)
+                    assert len(logged(caplog, logging.ERROR)) == errors
         await asyncio.sleep(20)
 
     with_a_store(test)
@@ -91,6 +92,43 @@ def test_a_block_that_outlives_its_hold_logs_an_error_at_once(caplog, cause, cle
     found = logged(caplog, logging.ERROR)
     assert len(found) == errors
     assert all("continued after the lock 'job' expired" in each for each in found)
+
+
+async def in_a_gather(work):
+    await asyncio.gather(work)
+
+
+async def in_a_group(work):
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(work)
+
+
+@pytest.mark.parametrize("run", [lambda work: work, asyncio.create_task, in_a_gather, in_a_group])
+def test_a_block_is_cancelled_again_but_not_during_a_cleanup(run):
+    rollbacks = []
+
+    async def work(rig, store):
+        rig.cut(store.name)
+        for _ in range(3):
+            with suppress(ConnectionError):
+                try:
+                    await asyncio.sleep(999)
+                finally:
+                    await asyncio.sleep(5)
+                    rollbacks.append("failed")
+                    raise ConnectionError
+        await asyncio.sleep(999)
+
+    async def test(rig, store):
+        async with asyncio.timeout(40):
+            with pytest.raises(shoal.LockLost):
+                async with store.lock("job", ttl=8), store.lock("other", ttl=8):
+                    await run(work(rig, store))
+        assert not asyncio.current_task().cancelling()
+
+    with_a_store(test)
+
+    assert len(rollbacks) == 3
 
 
 def test_a_block_that_blocks_the_loop_beyond_the_expiry_logs_an_error(caplog):
