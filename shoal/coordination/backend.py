@@ -114,6 +114,7 @@ class Backend(ABC):
             value that this client publishes as a candidate in an election.
 
     Attributes:
+        can_rejoin: Whether `NotRunning` can be temporary, because a removed server joins again.
         has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys
             (keys that begin with a NUL character).
         has_increment: Whether `write` accepts the command `Increment`.
@@ -133,6 +134,7 @@ class Backend(ABC):
         bare_locks: The names of some locks whose key held no stored value at the last attempt.
     """
 
+    can_rejoin = False
     has_key_locks = False
     has_increment = False
     has_deletion_logs = False

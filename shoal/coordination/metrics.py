@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager
 from math import inf
 from typing import Any, Final, NamedTuple
 
@@ -80,6 +81,8 @@ class RecipeMetrics:
         self._holds = {kind: Distribution(BOUNDS) for kind in KINDS}
         self._losses = dict.fromkeys(KINDS, 0)
         self._queues: dict[str, _Tracked] = {}
+        self._work: dict[str, dict[str, int]] = {}
+        self._running: dict[object, tuple[str, float]] = {}
         self._sampler: asyncio.Task[None] | None = None
         self._scraped = -inf
 
@@ -99,6 +102,19 @@ class RecipeMetrics:
         """Record that a job of a tracked queue has finished, failed or died."""
         if (queue := self._queues.get(name)) is not None:
             queue.outcomes[outcome] += 1
+
+    def work_outcomes(self, name: str) -> dict[str, int]:
+        """Return the counters for the jobs of `Lock.work`."""
+        return self._work.setdefault(name, {"finished": 0, "failed": 0})
+
+    @contextmanager
+    def running(self, name: str) -> Iterator[None]:
+        """Record that a job of `Lock.work` runs during the block."""
+        self._running[key := object()] = name, time.monotonic()
+        try:
+            yield
+        finally:
+            del self._running[key]
 
     def touch(self, name: str) -> bool:
         """Record a use of a queue, from any thread; return False if it is not being sampled."""
@@ -160,6 +176,17 @@ class RecipeMetrics:
         ]
         about = "Jobs that this client finished, failed or moved to the dead-letter queue."
         yield Family("shoal_queue_outcomes_total", "counter", about, outcomes)
+        outcomes = [
+            Sample(count, (("name", name), ("outcome", outcome)))
+            for name, counts in self._work.copy().items()
+            for outcome, count in counts.items()
+        ]
+        about = "Jobs of `Lock.work` that finished or failed."
+        yield Family("shoal_lock_outcomes_total", "counter", about, outcomes)
+        running, now = reversed(self._running.copy().values()), time.monotonic()
+        ages = {name: now - began for name, began in running}
+        about = "Time for which the oldest job of `Lock.work` has been running."
+        yield gauge("shoal_lock_job_age_seconds", about, ages, "name")
 
 
 def _histogram(name: str, about: str, kinds: Mapping[str, Distribution]) -> Family:

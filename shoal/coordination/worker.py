@@ -1,4 +1,4 @@
-"""The worker behind `Queue.work`."""
+"""What `Queue.work` and `Lock.work` share: the tasks of a worker, and how they stop."""
 
 from __future__ import annotations
 
@@ -7,16 +7,18 @@ import inspect
 import logging
 import sys
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from math import inf
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from shoal import timeouts
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_timeout
-from shoal.errors import NotRunning, Refused, ShoalError
+from shoal.engine.latch import Latch
+from shoal.errors import NotRunning, ShoalError
 from shoal.parsing.arguments import check_count
 
 LOGGER = logging.getLogger("shoal.node")
@@ -35,24 +37,14 @@ OUTAGE_PAUSE, WARNING_INTERVAL = 0.5, 60.0
 WORKER: Final[ContextVar[Worker[Any] | None]] = ContextVar("worker", default=None)
 
 
-class _Job(Protocol):
-    @property
-    def id(self) -> str: ...
-    @property
-    def attempt(self) -> int: ...
-    @property
-    def is_held(self) -> bool: ...
-    def _hand_back(self, *, is_interrupted: bool = False) -> None: ...
-
-
-_J = TypeVar("_J", bound=_Job)
+_J = TypeVar("_J")
 
 
 class WrongHandler(TypeError):
     """The handler is of the wrong kind for the API, so no job can succeed."""
 
 
-class Worker(Generic[_J]):
+class Worker(ABC, Generic[_J]):
     """Runs jobs in `concurrency` tasks.
 
     Attributes:
@@ -62,7 +54,6 @@ class Worker(Generic[_J]):
 
     def __init__(
         self,
-        take: Callable[[], AbstractAsyncContextManager[_J]],
         label: str,
         concurrency: int,
         grace: float | None,
@@ -70,16 +61,21 @@ class Worker(Generic[_J]):
     ) -> None:
         self.concurrency = check_count("concurrency", concurrency, 1)
         self.is_out_of_time, self.ended_at = False, inf
-        self._take, self._label, self._is_stop_set = take, label, is_stop_set
+        self._label, self._is_stop_set = label, is_stop_set
         self._grace = check_timeout(grace, "grace")
-        self._is_stopping = False
+        self._stopping = Latch()
         self._warned = -inf
-        self._idle: dict[asyncio.Task[object], None] = {}
-        self._handlers: dict[asyncio.Task[object], None] = {}
+        self._idle: dict[asyncio.Task[object], None] = {}  # A stop cancels these at once,
+        self._handlers: dict[asyncio.Task[object], None] = {}  # and these after the grace period.
+
+    @property
+    def is_stop_requested(self) -> bool:
+        """Whether the application has asked for a stop, so that `NotRunning` is no error."""
+        return self._is_stop_set()
 
     @property
     def _is_stopped(self) -> bool:
-        return self._is_stopping or self._is_stop_set()
+        return self._stopping.is_set or self.is_stop_requested
 
     async def run(
         self, handler: Callable[[_J], Awaitable[object]], stopped: Callable[[], Awaitable[object]]
@@ -91,9 +87,8 @@ class Worker(Generic[_J]):
             await asyncio.wait([stop, *tasks], return_when=asyncio.FIRST_COMPLETED)
         finally:
             stop.cancel()
-            self._is_stopping = True
-            for task in self._idle:
-                task.cancel()
+            self._stopping.set()
+            self._cancel_idle()
             # Only a second cancellation ends the grace period, but AnyIO repeats the first.
             is_cancelled = isinstance(sys.exception(), asyncio.CancelledError)
             try:
@@ -106,7 +101,7 @@ class Worker(Generic[_J]):
         if not stop.cancelled() and stop.done():
             stop.result()
         for outcome in outcomes:
-            if isinstance(outcome, NotRunning) and self._is_stop_set():
+            if isinstance(outcome, NotRunning) and self.is_stop_requested:
                 continue
             if outcome is not None and not isinstance(outcome, asyncio.CancelledError):
                 raise outcome
@@ -122,65 +117,31 @@ class Worker(Generic[_J]):
                 task.cancel()
         return await asyncio.gather(*tasks, return_exceptions=True)
 
+    def _cancel_idle(self) -> None:
+        for task in self._idle:
+            task.cancel()
+
+    @abstractmethod
     async def _serve(self, handler: Callable[[_J], Awaitable[object]]) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        while not self._is_stopped:
-            self._idle[task] = None
-            try:
-                async with self._take() as job:
-                    del self._idle[task]
-                    await self._handle(handler, job, task)
-            except WrongHandler:
-                raise
-            except Exception as error:
-                if task not in self._idle:  # a failed or lost job, which is already logged
-                    continue
-                if not isinstance(error, ShoalError) or isinstance(error, NotRunning | Refused):
-                    raise
-                await self._outlast(error)
-            except asyncio.CancelledError:
-                if task.cancelling():  # otherwise the handler has awaited a cancelled task
-                    raise
-            finally:
-                self._idle.pop(task, None)
+        """Take and run one job after another, until the worker is stopped."""
 
-    async def _handle(
-        self, handler: Callable[[_J], Awaitable[object]], job: _J, task: asyncio.Task[object]
-    ) -> None:
-        if self._is_stopped:
-            job._hand_back()  # noqa: SLF001 - same package
-            return
-        # In a separate task, a handler cannot leave its context or a cancellation to the next.
-        call = asyncio.create_task(_call(self, handler, job))
-        self._handlers[call] = None
-        try:
-            await call
-        except (Exception, asyncio.CancelledError) as error:
-            is_interrupted = self.is_out_of_time or task.cancelling() > 0
-            if not is_interrupted and not isinstance(error, WrongHandler):
-                text = "%s: job %s failed in attempt %d"
-                LOGGER.warning(text, self._label, job.id, job.attempt, exc_info=error)
-            elif job.is_held:
-                job._hand_back(is_interrupted=is_interrupted)  # noqa: SLF001
-                if self.is_out_of_time and not task.cancelling():
-                    return  # a normal exit waits longer for the store
-            raise
-        finally:
-            del self._handlers[call], call
+    async def _call(self, handler: Callable[[_J], Awaitable[object]], job: _J) -> None:
+        WORKER.set(self)
+        if not inspect.isawaitable(result := handler(job)):
+            raise WrongHandler("handler must be an async function; shoal.sync runs blocking ones")
+        await result
 
-    async def _outlast(self, error: ShoalError) -> None:
+    def _warn(self, error: ShoalError) -> None:
         if (now := asyncio.get_running_loop().time()) >= self._warned + WARNING_INTERVAL:
             self._warned = now
             LOGGER.warning("%s: cannot take a job, and keeps trying: %s", self._label, error)
-        await asyncio.sleep(OUTAGE_PAUSE)
 
 
-async def _call(worker: Worker[_J], handler: Callable[[_J], Awaitable[object]], job: _J) -> None:
-    WORKER.set(worker)
-    if not inspect.isawaitable(result := handler(job)):
-        raise WrongHandler("handler must be an async function; shoal.sync runs blocking ones")
-    await result
+def check_stop(stop: asyncio.Event | None) -> asyncio.Event:
+    """Return `stop`, or for None an event that is never set."""
+    if not isinstance(stop, asyncio.Event | None):
+        raise TypeError(f"stop must be an asyncio.Event or None, not {stop!r}")
+    return asyncio.Event() if stop is None else stop
 
 
 def check_handler(handler: object) -> None:

@@ -17,11 +17,10 @@ from shoal.coordination.election import Leader
 from shoal.coordination.worker import GRACE
 from shoal.engine.fork import ProcessBound
 from shoal.engine.latch import Latch
-from shoal.errors import NotRunning
 from shoal.parsing.arguments import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.lock import Acquirable, Hold, Lock
-from shoal.sync.worker import HandlerThreads, check_blocking
+from shoal.sync.worker import HandlerThreads, check_blocking, check_stop
 
 _T = TypeVar("_T")
 
@@ -181,17 +180,10 @@ class Queue(_Blocking[queue.Queue]):
             NotRunning: The node, client or coordinator has stopped, and `stop` is not set.
         """
         check_blocking(handler)
-        if stop is None:
-            stop = threading.Event()
-        elif not callable(getattr(stop, "is_set", None)):
-            raise TypeError(f"stop must be a threading.Event or None, not {stop!r}")
+        stop = check_stop(stop)
         worker = self._original._worker(concurrency, grace, stop.is_set)
         threads = HandlerThreads(worker, lambda job: handler(Job(self._wrapper, job._acquisition)))
-        try:
-            threads.work(self._wrapper, stop)
-        except NotRunning:  # The client can stop before the worker has noticed `stop`.
-            if not stop.is_set():
-                raise
+        threads.work(self._wrapper, stop)
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for a job, and claims the oldest available one.

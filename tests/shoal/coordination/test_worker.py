@@ -13,7 +13,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.coordination import worker
+from shoal.coordination import queue_worker, worker
 from tests.runtime.remote.conformance import finish_next
 from tests.runtime.testing.support import simulate
 from tests.support.recipes import client, simulated, started
@@ -105,7 +105,7 @@ async def test_failures_are_logged_and_retried_by_the_default_policy(node):
     errors = KeyError(), asyncio.CancelledError(), shoal.NotRunning("another client")
     queue, stop, times = node.queue("mail"), asyncio.Event(), []
     await queue.put(b"")
-    with mock.patch.object(worker, "LOGGER") as logger:
+    with mock.patch.object(queue_worker, "LOGGER") as logger:
         await queue.work(handler, stop=stop)
 
     assert 1 + 2 + 4 <= times[3] - times[0] < 9

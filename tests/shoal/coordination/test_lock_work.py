@@ -1,0 +1,240 @@
+"""`Lock.work`, in virtual time."""
+
+import asyncio
+import sys
+import threading
+import time
+from contextlib import asynccontextmanager, suppress
+from itertools import pairwise
+
+import pytest
+
+import shoal.sync
+from tests.support.driver_recipes import Rig, run_virtually
+
+pytestmark = pytest.mark.real_time
+
+each_kind = pytest.mark.parametrize(
+    "make", [lambda it: it.lock("job", ttl=8), lambda it: it.election("job", ttl=8).lead()]
+)
+
+
+class Jobs:
+    """Two candidates. The first job runs `first`, and all others take `seconds`."""
+
+    def __init__(self, make, first=None, seconds=0.5, grace=25, **options):
+        self.make, self.first, self.seconds, self.options = make, first, seconds, options
+        self.grace, self.runs, self.tasks = grace, [], []
+
+    async def job(self, store):
+        self.runs.append(run := [store.name, time.monotonic(), None])
+        try:
+            is_first = self.first and len(self.runs) == 1
+            await (self.first(self) if is_first else asyncio.sleep(self.seconds))
+        finally:
+            run[2] = time.monotonic()
+
+    def start(self, store):
+        work = self.make(store).work(lambda _: self.job(store), **self.options)
+        self.tasks.append(asyncio.create_task(work))
+
+    def run(self, test):
+        async def main():
+            async with Rig() as self.rig:
+                one, two = (self.rig.connect(grace=self.grace) for _ in "12")
+                async with one as self.one, two as self.two:
+                    self.start(one)
+                    await asyncio.sleep(0.2)
+                    self.start(two)
+                    await test(self) if callable(test) else await asyncio.sleep(test)
+                async with asyncio.timeout(0.2):
+                    self.ends = await asyncio.gather(*self.tasks, return_exceptions=True)
+
+        run_virtually(main)
+        assert not [each for each in self.ends if isinstance(each, Exception)]
+        assert all(a[2] <= b[1] for a, b in pairwise(self.runs))
+        return self
+
+    @property
+    def handover(self):
+        assert self.runs[0][0] != self.runs[1][0]
+        return self.runs[1][1] - self.runs[0][2]
+
+
+async def raises(_):
+    raise KeyError
+
+
+async def exits(_):
+    sys.exit(1)
+
+
+async def exits_on_a_thread(_):
+    await asyncio.to_thread(sys.exit, 1)
+
+
+async def raises_not_running(_):
+    raise shoal.NotRunning("another client")
+
+
+async def cancels_itself(_):
+    asyncio.current_task().cancel()
+    await asyncio.sleep(1)
+
+
+async def awaits_a_cancelled_task_after_a_failed_group(_):
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(raises(None))
+    (task := asyncio.create_task(asyncio.sleep(1))).cancel()
+    await task
+
+
+FAILURES = [raises, exits, exits_on_a_thread, raises_not_running, cancels_itself]
+
+
+@each_kind
+@pytest.mark.parametrize("failure", [*FAILURES, awaits_a_cancelled_task_after_a_failed_group])
+def test_another_candidate_has_a_turn_after_a_failure(make, failure, caplog):
+    async def first(jobs):
+        await asyncio.sleep(0.5)
+        await failure(jobs)
+
+    async def test(jobs):
+        await asyncio.sleep(5)
+        assert 'outcomes_total{name="job",outcome="failed"} 1' in jobs.one.metrics()
+        await jobs.two.stop()
+        await asyncio.sleep(3)
+
+    jobs = Jobs(make, first).run(test)
+
+    assert jobs.handover < 0.2
+    assert jobs.runs[-1][0] == jobs.one.name
+    assert caplog.text.count("the job has failed") == 1
+
+
+@each_kind
+def test_jobs_that_return_at_once_keep_the_interval(make):
+    jobs = Jobs(make, seconds=0, interval=2).run(19)
+
+    assert len(jobs.runs) == 10
+    assert len({run[0] for run in jobs.runs}) == 1 + ("lock" in repr(make(jobs.one)).split(":")[1])
+
+
+@each_kind
+@pytest.mark.parametrize("absorbed", [0, 1])
+def test_a_hung_job_passes_on_after_its_cleanup_and_a_delay(make, absorbed):
+    async def hangs(jobs):
+        for _ in range(absorbed):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(999)
+        try:
+            await asyncio.sleep(999)
+        finally:
+            await asyncio.sleep(20)
+            jobs.age = jobs.one.metrics()
+
+    jobs = Jobs(make, hangs, timeout=30).run(120)
+
+    assert f'job_age_seconds{{name="job"}} {50 + 30 * absorbed}' in jobs.age
+    assert 13 <= jobs.handover < 13.2
+
+
+@each_kind
+@pytest.mark.parametrize("how", ["coordinator", "event", "cancellation"])
+@pytest.mark.parametrize(("seconds", "interval"), [(20, 1), (0, 3600)])
+def test_a_stop_lets_the_job_finish_and_hands_over_at_once(make, how, seconds, interval, caplog):
+    async def first(jobs):
+        await asyncio.sleep(seconds)
+        jobs.has_finished = True
+
+    async def test(jobs):
+        if how == "coordinator":
+            await jobs.one.stop()
+        else:
+            stop.set() if how == "event" else jobs.tasks[0].cancel()
+        await asyncio.wait(jobs.tasks[:1])
+        await asyncio.sleep(1)
+
+    class Two(Jobs):
+        def start(self, store):
+            super().start(store)
+            self.options["stop"] = None
+
+    jobs = Two(make, first, interval=interval, stop=(stop := asyncio.Event())).run(test)
+
+    assert jobs.has_finished
+    assert jobs.handover < 0.5
+    assert not [each for each in caplog.records if each.name == "shoal.node" and each.levelno > 20]
+
+
+@each_kind
+@pytest.mark.parametrize("how", ["coordinator", "cancellation"])
+def test_a_job_that_outlasts_the_grace_does_not_pass_on_at_once(make, how):
+    async def test(jobs):
+        await jobs.one.stop() if how == "coordinator" else jobs.tasks[0].cancel()
+        await asyncio.sleep(60)
+
+    assert Jobs(make, lambda _: asyncio.sleep(999)).run(test).handover > 6
+
+
+@each_kind
+def test_a_holder_that_is_cut_off_begins_no_job_and_returns_later(make):
+    async def first(jobs):
+        jobs.rig.cut(jobs.one.name)
+
+    async def test(jobs):
+        await asyncio.sleep(90)
+        assert {run[0] for run in jobs.runs[1:]} == {jobs.two.name}
+        jobs.rig.heal()
+        await jobs.two.stop()
+        await asyncio.sleep(20)
+
+    jobs = Jobs(make, first).run(test)
+
+    assert jobs.runs[-1][0] == jobs.one.name
+
+
+def test_a_blocking_handler_is_refused():
+    async def main():
+        async with Rig() as rig, rig.connect() as store:
+            with pytest.raises(TypeError):
+                await store.lock("job").work(lambda _: None)
+
+    run_virtually(main)
+
+
+@each_kind
+@pytest.mark.parametrize("first", [sys.exit, {}.popitem, lambda: time.sleep(100)])
+def test_a_blocking_job_keeps_its_hold_until_it_ends(make, first):
+    runs, ended = [], []
+
+    @asynccontextmanager
+    async def serve():
+        async with Rig() as rig, rig.connect(grace=25) as store:
+            yield store
+
+    def job(hold):
+        runs.append(run := [time.monotonic(), None, None])
+        try:
+            first() if len(runs) == 1 else time.sleep(4)
+        finally:
+            run[1:] = time.monotonic(), hold.is_held
+
+    def program():
+        def work():
+            ended.append(make(store).work(job, timeout=10))
+
+        with shoal.sync.DriverCoordinator(serve()) as store:
+            for thread in (threads := [threading.Thread(target=work) for _ in range(2)]):
+                thread.start()
+            time.sleep(130)
+        for thread in threads:
+            thread.join(2)
+
+    run_virtually(lambda: asyncio.to_thread(program))
+
+    assert len(ended) == 2
+    assert len(runs) > 2
+    assert all(run[2] for run in runs)
+    assert all(a[1] <= b[0] for a, b in pairwise(runs))
