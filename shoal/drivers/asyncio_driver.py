@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
@@ -21,7 +20,6 @@ from shoal.drivers.shared import (
     LINGER,
     Destination,
     Machine,
-    Shortages,
     Tried,
     bind,
     describe,
@@ -29,6 +27,7 @@ from shoal.drivers.shared import (
     seen_from,
     stream_timeout,
     unsent_datagrams,
+    warn,
 )
 from shoal.net.listeners import Acceptor
 
@@ -102,8 +101,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             loop = asyncio.get_running_loop()
             driver = cls(make(address, loop.time()), address, on_event)
             await loop.create_datagram_endpoint(lambda: driver, sock=udp)
-            warn = partial(Shortages().report, "accept a connection")
-            driver._acceptor = Acceptor(tcp, driver._new_stream, warn, batch=ACCEPT_BATCH)
+            driver._acceptor = Acceptor(
+                tcp, driver._new_stream, warn, batch=ACCEPT_BATCH, for_peers=True
+            )
             await driver._acceptor.start(BACKLOG)
         except BaseException:  # `make` rejected its arguments, or this task was cancelled
             if driver is not None:

@@ -1,22 +1,12 @@
-"""Helpers for servers that limit their number of open connections.
-
-`Evictor` closes surplus connections. `files_reserved` determines how many file
-descriptors are available for connections.
-
-Each server has its own policy for which connections to close.
-"""
+"""Closes the surplus connections of a server, which has its own policy for choosing them."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 ConnectionT = TypeVar("ConnectionT")
-
-#: File descriptors reserved for the rest of the process, such as log files and outbound
-#: connections.
-FILES_RESERVED: Final = 500
 
 
 class Evictor(Generic[ConnectionT]):
@@ -61,11 +51,3 @@ class Evictor(Generic[ConnectionT]):
             if since <= scheduled_at:
                 self._close(connection)
         self.check()
-
-
-def files_reserved(files: int) -> int:
-    """Return the number of file descriptors to reserve for uses other than inbound connections.
-
-    `files` is the maximum number of descriptors that the process may have open.
-    """
-    return min(FILES_RESERVED, files // 2)

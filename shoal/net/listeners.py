@@ -1,46 +1,79 @@
-"""Accepts connections on asyncio, and closes listeners without abandoning a connection.
-
-asyncio neither serves nor closes a connection that it accepted just before the listener closed.
-From Python 3.13, collecting that connection also prints a traceback.
-"""
+"""Accepts connections on asyncio, within the process's limit on file descriptors."""
 
 from __future__ import annotations
 
 import asyncio
+import errno
+import ssl
 from collections.abc import Callable, Iterable
-from socket import socket
+from contextlib import suppress
+from math import inf
+from socket import SHUT_RDWR, socket
 from typing import Any, Final
 
-#: The seconds between two attempts while `accept` fails.
+from shoal.net.addresses import format_address
+from shoal.platforms import files_max, has_left, next_descriptor
+
+#: The seconds between two attempts while a connection cannot be accepted.
 _PAUSE: Final = 0.1
+#: The seconds between two warnings with the same cause.
+_WARNING_INTERVAL: Final = 60.0
+
+
+def files_reserved(files: int) -> int:
+    """Return the size of the reserve, in a process that may open `files` descriptors.
+
+    The reserve is the highest descriptors. Of a limit of 1,024:
+
+    | from | what happens |
+    |---|---|
+    | 524 | servers that can do so close idle connections |
+    | 774 | new clients wait |
+    | 962 | new peers wait; the rest is for files and outbound connections |
+    """
+    return min(500, files // 2)
 
 
 class Acceptor:
-    """Serves a listening socket, which it owns, and pauses while no file descriptor is free.
+    """Serves a listening socket, which it owns, and pauses while file descriptors are short.
 
-    In that state, an `asyncio.Server` logs a traceback and schedules a retry `backlog` times in
-    each turn of the loop, and uvloop drops the waiting connections silently.
+    New connections then wait in the kernel's queue. An `asyncio.Server` would take the last
+    descriptor, and then log a traceback `backlog` times in each turn of the loop.
 
     Args:
-        on_error: Called at each failure, so it must limit its own warnings.
+        warn: Logs a warning. It is called at most once a minute for each cause.
         batch: The most connections to accept in one turn of the loop.
+        for_peers: Whether the cluster needs this port, which then stays open longer than the
+            clients' ports; see `files_reserved`.
+        tls: The context for the connections, if they use TLS.
+        handshake_timeout: The seconds that a TLS handshake may take.
+        make_room: Called at each pause. It may close idle connections.
     """
 
     def __init__(
         self,
         listener: socket,
-        factory: Callable[[], asyncio.Protocol],
-        on_error: Callable[[BaseException], object],
+        factory: Callable[[], asyncio.BaseProtocol],
+        warn: Callable[[str], object],
         *,
         batch: int,
+        for_peers: bool = False,
+        tls: ssl.SSLContext | None = None,
+        handshake_timeout: float = 60.0,
+        make_room: Callable[[], object] = lambda: None,
     ) -> None:
         self._listener, self._factory = listener, factory
-        self._on_error, self._batch = on_error, batch
+        self._warn, self._make_room = warn, make_room
+        self._batch, self._for_peers = batch, for_peers
+        self._tls: dict[str, Any] = (
+            {} if tls is None else {"ssl": tls, "ssl_handshake_timeout": handshake_timeout}
+        )
         self._loop = asyncio.get_running_loop()
         self._is_reading = False
         self._timer: asyncio.Handle | None = None
         self._server: asyncio.Server | None = None
-        self._opening: dict[asyncio.Task[Any], socket] = {}
+        self._opening: dict[asyncio.Task[Any], tuple[socket, Any]] = {}
+        self._quiet_until: dict[object, float] = {}
 
     async def start(self, backlog: int) -> None:
         """Begin to accept. Call `close` even if this fails or is cancelled."""
@@ -48,23 +81,31 @@ class Acceptor:
         self._listener.listen(backlog)
         try:
             self._resume()
-        except NotImplementedError:  # Windows' proactor loop has no `add_reader`, and no flood.
+        except NotImplementedError:  # Windows' proactor loop has no `add_reader`, and no limit.
             self._server = await self._loop.create_server(
-                self._factory, sock=self._listener, backlog=backlog, start_serving=False
+                self._factory,
+                sock=self._listener,
+                backlog=backlog,
+                start_serving=False,
+                **self._tls,
             )
             await self._server.start_serving()
 
     def close(self) -> None:
-        """Free the port. Connections that are already accepted still reach their protocols."""
+        """Free the port, and end the TLS handshakes. Other connections reach their protocols."""
         self._pause()
         if self._timer is not None:
             self._timer.cancel()
         if self._server is not None:
             self._server.close()
         self._listener.close()
+        if self._tls:
+            for connection, _ in self._opening.values():
+                with suppress(OSError):
+                    connection.shutdown(SHUT_RDWR)
 
     async def wait_closed(self) -> None:
-        """After `close`, wait until each accepted connection has reached its protocol."""
+        """After `close`, wait until each accepted connection has reached its protocol, or ended."""
         if self._opening:
             await asyncio.wait(self._opening)
 
@@ -78,28 +119,51 @@ class Acceptor:
             self._loop.remove_reader(self._listener.fileno())
 
     def _accept(self) -> None:
-        for _ in range(self._batch):
+        for accepted in range(self._batch):
             try:
-                connection = self._listener.accept()[0]
+                self._check_room()
+                connection, source = self._listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
             except OSError as error:
-                self._pause()
-                self._timer = self._loop.call_later(_PAUSE, self._resume)
-                self._on_error(error)
+                if not accepted:  # Otherwise, the next turn shows whether a connection waits.
+                    self._pause()
+                    self._timer = self._loop.call_later(_PAUSE, self._resume)
+                    self._report(None, f"cannot accept a connection: {error}")
+                    self._make_room()
                 return
-            opening = self._loop.connect_accepted_socket(self._factory, connection)
+            if self._tls and has_left(connection):  # A handshake would delay those that wait.
+                connection.close()
+                continue
+            opening = self._loop.connect_accepted_socket(self._factory, connection, **self._tls)
             task = self._loop.create_task(opening)
-            self._opening[task] = connection
+            self._opening[task] = connection, source
             task.add_done_callback(self._on_opened)
 
+    def _check_room(self) -> None:
+        """Raise `OSError` if the next connection would use a descriptor that others need."""
+        files = files_max()
+        kept = files_reserved(files) // (8 if self._for_peers else 2)
+        if next_descriptor(self._listener) >= files - kept:
+            raise OSError(errno.EMFILE, f"Too close to the limit of {files} open files")
+
     def _on_opened(self, task: asyncio.Task[Any]) -> None:
-        connection = self._opening.pop(task)
+        connection, source = self._opening.pop(task)
         if task.cancelled():
             connection.close()
         elif (error := task.exception()) is not None:
             connection.close()
-            self._on_error(error)
+            if isinstance(error, ssl.SSLError):
+                cause = getattr(error, "verify_message", None) or error.reason
+                where = format_address(source[:2])
+                self._report(cause, f"refused a TLS connection from {where}: {cause}")
+            elif not isinstance(error, ConnectionError):  # which includes a handshake's timeout
+                self._report(None, f"cannot accept a connection: {error}")
+
+    def _report(self, cause: object, text: str) -> None:
+        if (now := self._loop.time()) >= self._quiet_until.get(cause, -inf):
+            self._quiet_until[cause] = now + _WARNING_INTERVAL
+            self._warn(text)
 
 
 async def stop_accepting(listeners: Iterable[socket]) -> None:

@@ -26,7 +26,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from shoal.net.limiter import Evictor, files_reserved
+from shoal.net.limiter import Evictor
+from shoal.net.listeners import files_reserved
 from shoal.platforms import files_max
 
 #: The timeout for the request headers in seconds, measured from the opening of the connection or

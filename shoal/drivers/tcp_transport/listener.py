@@ -89,13 +89,15 @@ class Listener:
             self.endpoint.warn(self.endpoint.name, Listener, text)
 
     async def _listen(self, listener: socket.socket) -> Address:
-        acceptor = Acceptor(listener, lambda: Inbound(self), self._on_error, batch=_BACKLOG)
+        acceptor = Acceptor(
+            listener, lambda: Inbound(self), self._warn, batch=_BACKLOG, for_peers=True
+        )
         self._acceptors.append(acceptor)  # first, in case the start is cancelled
         await acceptor.start(_BACKLOG)
         return local_address(listener)
 
-    def _on_error(self, error: BaseException) -> None:
-        self.endpoint.warn(self.endpoint.name, Acceptor, f"cannot accept a connection: {error}")
+    def _warn(self, text: str) -> None:
+        self.endpoint.warn(self.endpoint.name, Acceptor, text)
 
     def add(self, connection: Inbound, name: str | None) -> None:
         """Count a connection as a handshake or, after its greeting, as one of the peer `name`."""

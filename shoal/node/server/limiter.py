@@ -17,7 +17,8 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol
 
-from shoal.net.limiter import Evictor, files_reserved
+from shoal.net.limiter import Evictor
+from shoal.net.listeners import files_reserved
 from shoal.node.wire.framing import FRAME_BYTES_MAX
 from shoal.platforms import files_max
 

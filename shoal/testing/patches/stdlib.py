@@ -29,6 +29,7 @@ from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
+from shoal.net import listeners
 from shoal.node.server import limiter
 from shoal.testing.patches import (
     clocks,
@@ -254,6 +255,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         *stdio.CHANGES,
         *threads.CHANGES,
         replacing(limiter, "files_max", lambda: 1 << 30),  # above every simulated descriptor
+        replacing(listeners, "next_descriptor", lambda _: 0),
         (mailbox, "_here", _Mailboxes()),
         *(guard(*each) for each in GUARDED if hasattr(*each[:2])),
     )

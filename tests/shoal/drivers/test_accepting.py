@@ -12,6 +12,7 @@ import pytest
 
 from shoal.drivers.asyncio_driver import Driver
 from shoal.metrics import serve
+from shoal.platforms import next_descriptor
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 from tests.support.ports import free_address
@@ -67,7 +68,7 @@ def test_a_connection_waits_for_a_free_descriptor_with_one_warning(
 ):
     def count(listener):
         attempts.append(asyncio.get_running_loop().time())
-        return accept(listener)
+        return next_descriptor(listener)
 
     async def main():
         async with listen() as (address, accepted):
@@ -80,8 +81,8 @@ def test_a_connection_waits_for_a_free_descriptor_with_one_warning(
                 assert attempts[2] - attempts[0] > 0.15
                 await until(lambda number=number: len(accepted()) == number)
 
-    accept, attempts = socket.socket.accept, []
-    monkeypatch.setattr(socket.socket, "accept", count)
+    attempts = []
+    monkeypatch.setattr("shoal.net.listeners.next_descriptor", count)
     with ExitStack() as peers:
         run(main())
 
