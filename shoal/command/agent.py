@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from shoal.platforms import allow_many_files
 from shoal.process.garbage import collect_less_often
 from shoal.serf import process
 
@@ -10,5 +11,6 @@ __all__ = ["main"]
 
 def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
     """Run the agent, and return the exit code."""
+    allow_many_files()
     collect_less_often()
     return process.main(arguments, program)

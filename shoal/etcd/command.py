@@ -21,6 +21,7 @@ from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
 from shoal.etcd.snapshots.restoring import prepare
 from shoal.frontend.restarts import serve
+from shoal.platforms import allow_many_files
 from shoal.process.garbage import collect_less_often
 from shoal.process.logs import printed_log
 from shoal.process.run import run
@@ -75,6 +76,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(f"restore does not use {', '.join(passed)}; {advice}", file=sys.stderr)
         return _restore(Path(snapshot), settings.data_dir, bump_revision)
     with printed_log(settings.log_level):
+        allow_many_files()
         collect_less_often()
         return run(_serve(settings))
 

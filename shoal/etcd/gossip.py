@@ -28,7 +28,7 @@ from shoal.etcd.settings import Settings
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
 from shoal.net.certificates import Certificates, FileCertificates
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import Acceptor, streams
 from shoal.net.tls import HELLO, TlsStream
 from shoal.serf.files import FileError, read_keyring, write_keyring
 
@@ -78,8 +78,8 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
         if name != settings.name
     }
     makes = settings.is_new and settings.name == min(settings.initial_cluster)
-    server = await asyncio.start_server(_have_none, sock=own, ssl=certificates.contexts()[0])
-    try:
+    tls = certificates.contexts()[0]
+    async with Acceptor(own, streams(_have_none), LOGGER.warning, batch=8, for_peers=True, tls=tls):
         asking = _Asking(settings.name, certificates)
         while True:
             answers = await asyncio.gather(*map(asking.ask, others.values()))
@@ -89,8 +89,6 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
             if key is not None:
                 break
             await asyncio.sleep(PAUSE)
-    finally:
-        await close_listener(server)  # without waiting for clients that stay connected
     settings.data_dir.mkdir(parents=True, exist_ok=True)
     write_keyring(settings.data_dir / NAME, [key])
     return key

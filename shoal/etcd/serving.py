@@ -82,6 +82,8 @@ class Server(FrontendServer):
             empty until the server has bound its sockets.
     """
 
+    _logger = LOGGER
+
     def __init__(self, settings: Settings, faults: Faults | None = None) -> None:
         super().__init__(faults)
         self.settings = settings
@@ -116,7 +118,9 @@ class Server(FrontendServer):
             port = Port(grpc, http, telemetry, self.node.answer_soon, settings)
             self._stack.push_async_callback(port.close)
             for url, bound in sockets:
-                await self._listen(port, bound, tls if url.is_encrypted else None)
+                context = tls if url.is_encrypted else None
+                # Probes of `/health` must still be answered while clients wait.
+                await self._listen(port, bound, context, for_peers=sockets is pages_only)
 
         await serve(pages_only, {}, {})
         # Clients are served once this server has everything that other servers have acknowledged.

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import ssl
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from ipaddress import ip_address
-from typing import Any, Self
+from typing import Any, ClassVar, Self
 
 from memberlist import Address
 from shoal.drivers.shared import find_own
 from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.node import FrontendNode
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import Acceptor
 from shoal.net.sockets import tcp_listener
 
 
@@ -38,6 +39,7 @@ class FrontendServer(ABC):
     """
 
     node: FrontendNode
+    _logger: ClassVar[logging.Logger]
 
     def __init__(self, faults: Faults | None) -> None:
         self._faults = faults
@@ -94,16 +96,22 @@ class FrontendServer(ABC):
         self._stack.callback(asyncio.create_task(work).cancel)
 
     async def _listen(
-        self, make: Callable[[], asyncio.Protocol], bound: socket.socket, tls: ssl.SSLContext | None
+        self,
+        make: Callable[[], asyncio.Protocol],
+        bound: socket.socket,
+        tls: ssl.SSLContext | None,
+        *,
+        for_peers: bool = False,
     ) -> None:
         """Start accepting clients on the socket `bound`, which is closed when the server stops."""
 
         def connect() -> Any:
             return make() if self._faults is None else FaultyProtocol(make(), self._faults)
 
-        loop = asyncio.get_running_loop()
-        server = await loop.create_server(connect, sock=bound, ssl=tls)
-        self._stack.push_async_callback(close_listener, server)
+        warn = self._logger.warning
+        await self._stack.enter_async_context(
+            Acceptor(bound, connect, warn, batch=100, for_peers=for_peers, tls=tls)
+        )
 
 
 @contextmanager

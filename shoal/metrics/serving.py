@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from memberlist.callbacks import check_plain
 from shoal import timeouts
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
-from shoal.net.sockets import set_backlog
+from shoal.net.listeners import Acceptor, Listeners, streams
 
 #: The request timeout in seconds, and the maximum request size in bytes.
 _TIMEOUT: Final = 10.0
 _REQUEST_MAX: Final = 16_384
-#: The connections that may wait in the kernel.
-_BACKLOG: Final = 100
-#: asyncio's `backlog`. While no file descriptor is free, asyncio logs a traceback and schedules a
-#: retry this often in each turn of the loop. Windows cannot enlarge a listener's backlog later.
-_ACCEPT_BATCH: Final = _BACKLOG if sys.platform == "win32" else 1
+#: The most open connections; beyond that, the oldest is closed. The port shares the peers'
+#: reserve of file descriptors, so that a server with too many clients can still be monitored.
+_OPEN_MAX: Final = 64
+
+_LOGGER: Final = logging.getLogger("shoal.metrics")
 
 OK: Final = "200 OK"
 
@@ -37,10 +37,11 @@ class Page(NamedTuple):
 
 async def serve(
     text: Callable[[], str], host: str, port: int, *, missing: Callable[[], str] | None = None
-) -> asyncio.Server:
+) -> Listeners:
     """Serve `GET /metrics` until the returned server is closed.
 
-    If `missing` is given, also serve the readiness check `GET /ready`.
+    If `missing` is given, also serve the readiness check `GET /ready`. The result is an
+    `asyncio.AbstractServer`.
 
     Args:
         text: A function that returns the metrics, such as `node.metrics` or a custom function that
@@ -79,24 +80,27 @@ def metrics_at(
     return page
 
 
-async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyncio.Server:
+async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> Listeners:
     """Serve `GET` requests with `page(path)` until the returned server is closed."""
+    writers: dict[asyncio.StreamWriter, None] = {}  # oldest first
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers[writer] = None
+        if len(writers) > _OPEN_MAX:
+            del writers[oldest := next(iter(writers))]
+            oldest.transport.abort()
         # `OSError` includes timeouts. The other errors mean a truncated or oversized request.
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             async with timeouts.timeout(_TIMEOUT):
                 head = await reader.readuntil(b"\r\n\r\n")
                 writer.write(_answer(head, page))
                 await writer.drain()
+        writers.pop(writer, None)
         writer.close()
 
-    server = await asyncio.start_server(
-        answer, host, port, limit=_REQUEST_MAX, backlog=_ACCEPT_BATCH
-    )
-    for listener in server.sockets:
-        set_backlog(listener.fileno(), _BACKLOG)
-    return server
+    factory = streams(answer, _REQUEST_MAX)
+    make = partial(Acceptor, factory=factory, warn=_LOGGER.warning, batch=4, for_peers=True)
+    return await Listeners.open(host, port, make)
 
 
 def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:
@@ -111,7 +115,7 @@ def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:
         except ShoalError as error:  # the member has stopped
             found = Page("503 Service Unavailable", f"{error}\n")
         except Exception:
-            logging.getLogger("shoal.metrics").exception("cannot serve %r", path)
+            _LOGGER.exception("cannot serve %r", path)
             found = Page("500 Internal Server Error", "see the server's log\n")
     body = found.body.encode()
     lines = (

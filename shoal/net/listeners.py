@@ -5,15 +5,22 @@ from __future__ import annotations
 import asyncio
 import errno
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from socket import SHUT_RDWR, socket
-from typing import Any, Final
+from socket import AI_PASSIVE, SHUT_RDWR, SOCK_STREAM, socket
+from typing import Any, Final, Self, TypeAlias
 
 from shoal.net.addresses import format_address
+from shoal.net.sockets import tcp_listeners
 from shoal.platforms import files_max, has_left, next_descriptor
 
+ServeStream: TypeAlias = Callable[
+    [asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None] | None
+]
+
+#: The clients that may wait in the kernel. Beyond that, their TCP stacks retry after a second.
+BACKLOG: Final = 4096
 #: The seconds between two attempts while a connection cannot be accepted.
 _PAUSE: Final = 0.1
 #: The seconds between two warnings with the same cause.
@@ -32,6 +39,20 @@ def files_reserved(files: int) -> int:
     | 962 | new peers wait; the rest is for files and outbound connections |
     """
     return min(500, files // 2)
+
+
+class RareWarnings:
+    """Calls `warn` at most once a minute for each cause."""
+
+    def __init__(self, warn: Callable[[str], object]) -> None:
+        self._warn = warn
+        self._quiet_until: dict[object, float] = {}
+
+    def report(self, cause: object, text: str) -> None:
+        """Log `text`, unless `cause`, which is one of a few constants, was logged recently."""
+        if (now := asyncio.get_running_loop().time()) >= self._quiet_until.get(cause, -inf):
+            self._quiet_until[cause] = now + _WARNING_INTERVAL
+            self._warn(text)
 
 
 class Acceptor:
@@ -63,7 +84,7 @@ class Acceptor:
         make_room: Callable[[], object] = lambda: None,
     ) -> None:
         self._listener, self._factory = listener, factory
-        self._warn, self._make_room = warn, make_room
+        self._report, self._make_room = RareWarnings(warn).report, make_room
         self._batch, self._for_peers = batch, for_peers
         self._tls: dict[str, Any] = (
             {} if tls is None else {"ssl": tls, "ssl_handshake_timeout": handshake_timeout}
@@ -73,7 +94,18 @@ class Acceptor:
         self._timer: asyncio.Handle | None = None
         self._server: asyncio.Server | None = None
         self._opening: dict[asyncio.Task[Any], tuple[socket, Any]] = {}
-        self._quiet_until: dict[object, float] = {}
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.start(BACKLOG)
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+        await self.wait_closed()
 
     async def start(self, backlog: int) -> None:
         """Begin to accept. Call `close` even if this fails or is cancelled."""
@@ -155,30 +187,75 @@ class Acceptor:
             connection.close()
             if isinstance(error, ssl.SSLError):
                 cause = getattr(error, "verify_message", None) or error.reason
-                where = format_address(source[:2])
+                where = format_address(source[:2]) if isinstance(source, tuple) else "this host"
                 self._report(cause, f"refused a TLS connection from {where}: {cause}")
             elif not isinstance(error, ConnectionError):  # which includes a handshake's timeout
                 self._report(None, f"cannot accept a connection: {error}")
 
-    def _report(self, cause: object, text: str) -> None:
-        if (now := self._loop.time()) >= self._quiet_until.get(cause, -inf):
-            self._quiet_until[cause] = now + _WARNING_INTERVAL
-            self._warn(text)
+
+def streams(serve: ServeStream, limit: int = 1 << 16) -> Callable[[], asyncio.Protocol]:
+    """Return a factory of protocols that call `serve`, as `asyncio.start_server` does."""
+    return lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(limit), serve)
 
 
-async def stop_accepting(listeners: Iterable[socket]) -> None:
-    """Accept no more connections, and let the accepted ones reach their protocols."""
-    loop = asyncio.get_running_loop()
-    if isinstance(loop, asyncio.SelectorEventLoop):
-        for listener in listeners:
-            loop.remove_reader(listener)
-        for _ in range(3):
-            await asyncio.sleep(0)
+class Listeners(asyncio.AbstractServer):
+    """An `Acceptor` for each address of a host, with the interface of an asyncio server.
 
+    Attributes:
+        sockets: The listening sockets; none after `close`.
+    """
 
-async def close_listener(server: asyncio.Server) -> None:
-    """Close `server`. The caller must close its connections afterwards."""
-    try:
-        await stop_accepting(server.sockets)
-    finally:
-        server.close()
+    def __init__(self) -> None:
+        self.sockets: tuple[socket, ...] = ()
+        self._loop = asyncio.get_running_loop()
+        self._acceptors: list[Acceptor] = []
+        self._closed = asyncio.Event()
+
+    @classmethod
+    async def open(cls, host: str, port: int, make: Callable[[socket], Acceptor]) -> Self:
+        """Listen on each address of `host` that this machine has; on all if `host` is empty.
+
+        Raises:
+            OSError: An address cannot be bound, for example because the port is in use.
+        """
+        self = cls()
+        found = await self._loop.getaddrinfo(host or None, port, type=SOCK_STREAM, flags=AI_PASSIVE)
+        try:
+            for listener in tcp_listeners(found):
+                self.sockets += (listener,)
+                self._acceptors.append(make(listener))
+            for acceptor in self._acceptors:
+                await acceptor.start(BACKLOG)
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def close(self) -> None:
+        """Free the ports. Open connections stay open."""
+        self.sockets = ()
+        self._closed.set()
+        for acceptor in self._acceptors:
+            acceptor.close()
+
+    async def wait_closed(self) -> None:
+        """Wait until `close` was called, and each accepted connection has reached its protocol."""
+        await self._closed.wait()
+        for acceptor in self._acceptors:
+            await acceptor.wait_closed()
+
+    def get_loop(self) -> asyncio.AbstractEventLoop:
+        """Return the server's event loop."""
+        return self._loop
+
+    def is_serving(self) -> bool:
+        """Return whether the server is still open."""
+        return not self._closed.is_set()
+
+    async def start_serving(self) -> None:
+        """Do nothing, because the server accepts connections from its start."""
+
+    async def serve_forever(self) -> None:
+        """Wait until the server is closed. A cancellation closes it."""
+        async with self:
+            await self._closed.wait()

@@ -10,10 +10,15 @@ from __future__ import annotations
 
 import errno
 import socket
+from collections.abc import Iterable
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from shoal.platforms import unix_socket
+
+#: The errors for an address, or an IP version, that this machine lacks.
+UNAVAILABLE: Final = errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT
 
 
 def _configure(sock: socket.socket) -> socket.socket:
@@ -52,13 +57,26 @@ def tcp_listener(
     )
 
 
-def set_backlog(descriptor: int, backlog: int) -> None:
-    """Change the backlog of a listener that an event loop owns."""
-    borrowed = socket.socket(fileno=descriptor)
-    try:
-        borrowed.listen(backlog)
-    finally:
-        borrowed.detach()
+def tcp_listeners(found: Iterable[tuple[Any, ...]]) -> list[socket.socket]:
+    """Return a listener for each result of `getaddrinfo` whose address this machine has.
+
+    Raises:
+        OSError: An address cannot be bound, or this machine has none of them.
+    """
+    cause = OSError(errno.EADDRNOTAVAIL, "the host name does not resolve")
+    listeners = []
+    with ExitStack() as stack:
+        for family, *_, target in dict.fromkeys(found):
+            try:
+                listeners.append(stack.enter_context(tcp_listener(target, family)))
+            except OSError as error:
+                if error.errno not in UNAVAILABLE:
+                    raise
+                cause = error
+        if not listeners:
+            raise cause
+        stack.pop_all()
+    return listeners
 
 
 def tcp_connection(address: tuple[str, int], timeout: float) -> socket.socket:

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from memberlist import Address
 from shoal import timeouts
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import Acceptor, Listeners, streams
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, RpcSession
 
@@ -95,7 +96,7 @@ class RpcServer:
         self._key = key
         self._execute = execute
         self._journal = journal
-        self._server: asyncio.Server | None = None
+        self._server: Listeners | None = None
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -105,7 +106,9 @@ class RpcServer:
         Raises:
             OSError: The address can't be bound.
         """
-        self._server = await asyncio.start_server(self._accept, *address)
+        warn = partial(self._journal.warn, "agent.ipc")
+        make = partial(Acceptor, factory=streams(self._accept), warn=warn, batch=100)
+        self._server = await Listeners.open(*address, make)
         host, port = self._server.sockets[0].getsockname()[:2]
         return host, port
 
@@ -116,7 +119,7 @@ class RpcServer:
         self._is_closed = True
         for task in self._tasks:
             task.cancel()
-        await close_listener(self._server)
+        self._server.close()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         for client in self.clients:  # a task that never started ran no `finally`
             client.abort()

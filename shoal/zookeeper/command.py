@@ -13,6 +13,7 @@ from typing import Final
 
 from shoal.frontend.restarts import serve
 from shoal.net.addresses import format_address
+from shoal.platforms import allow_many_files
 from shoal.process.garbage import collect_less_often
 from shoal.process.logs import printed_log
 from shoal.process.run import run
@@ -46,6 +47,7 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(_HELP.format(program=program), file=sys.stderr)
             return 2
     with printed_log("INFO"):
+        allow_many_files()
         collect_less_often()
         return run(_serve(settings))
 

@@ -13,7 +13,6 @@ from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
 from shoal.net.addresses import format_address
-from shoal.net.listeners import close_listener
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page
@@ -41,6 +40,8 @@ class Server(FrontendServer):
         address: The bound address of `clientPort`, or of `secureClientPort` if the server has no
             `clientPort`.
     """
+
+    _logger = LOGGER
 
     def __init__(
         self,
@@ -100,7 +101,7 @@ class Server(FrontendServer):
         ):
             if at is not None:
                 with listening(f"{name} {format_address(at)}"):
-                    stack.push_async_callback(close_listener, await serve_pages(page, *at))
+                    await stack.enter_async_context(await serve_pages(page, *at))
 
     async def _remove_initialize_file(self) -> None:
         """Delete the file `initialize` once this server's replica has applied a log entry.

@@ -50,7 +50,7 @@ class Backend:
         self.replica = Counting()
         self.security = TlsPolicy(None, tuple)
         self.connections: set[InboundConnection] = set()
-        self.limiter = ConnectionLimiter()
+        self.limiter = ConnectionLimiter(lambda *_: None)
         self.warnings = SimpleNamespace(tell=lambda reason, _: pytest.fail(reason))
         self.waiting: dict[int, Reply] = {}
         self._loop = asyncio.get_running_loop()

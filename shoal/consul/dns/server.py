@@ -6,13 +6,14 @@ import asyncio
 import logging
 import socket
 import struct
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from shoal import timeouts
 from shoal.consul.dns.messages import Question, read_question, refuse, write_answer
 from shoal.consul.dns.resolver import Resolver
 from shoal.consul.rules.dns_answers import Answer
-from shoal.net.listeners import close_listener
+from shoal.net.listeners import BACKLOG, Acceptor, streams
 from shoal.net.sockets import tcp_listener
 from shoal.platforms import udp_socket
 
@@ -47,7 +48,7 @@ class DnsServer(asyncio.DatagramProtocol):
         # Ordered by last query, with the most recent last.
         self._connections: dict[asyncio.Task[None], None] = {}
         self._datagrams: asyncio.DatagramTransport
-        self._streams: asyncio.Server
+        self._streams: Acceptor
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
         """Start listening, and return the bound address.
@@ -67,7 +68,10 @@ class DnsServer(asyncio.DatagramProtocol):
             datagram.close()
             raise
         self._datagrams, _ = await loop.create_datagram_endpoint(lambda: self, sock=datagram)
-        self._streams = await asyncio.start_server(self._connected, sock=stream)
+        self._streams = Acceptor(
+            stream, streams(self._connected), LOGGER.warning, batch=100, make_room=self._evict
+        )
+        await self._streams.start(BACKLOG)
         return address
 
     def renew(self) -> None:
@@ -77,7 +81,8 @@ class DnsServer(asyncio.DatagramProtocol):
     async def close(self) -> None:
         """Close all sockets."""
         self._datagrams.close()
-        await close_listener(self._streams)
+        self._streams.close()
+        await self._streams.wait_closed()
         tasks = [*self._open, *self._connections]
         for task in tasks:
             task.cancel()
@@ -107,9 +112,7 @@ class DnsServer(asyncio.DatagramProtocol):
         assert task is not None
         self._connections[task] = None
         if len(self._connections) > _CONNECTIONS_MAX:
-            oldest = next(iter(self._connections))
-            del self._connections[oldest]
-            oldest.cancel()
+            self._evict(1)
         try:
             await self._serve(task, reader, writer)
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.CancelledError):
@@ -117,6 +120,12 @@ class DnsServer(asyncio.DatagramProtocol):
         finally:
             self._connections.pop(task, None)
             writer.close()
+
+    def _evict(self, count: int = 100) -> None:
+        """Close the connections whose last query is oldest."""
+        for oldest in [*islice(self._connections, count)]:
+            del self._connections[oldest]
+            oldest.cancel()
 
     async def _serve(
         self,

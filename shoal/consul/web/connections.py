@@ -15,6 +15,7 @@ connections are closed before their timeout. The limits on request bodies are in
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 import string
 from collections import Counter
@@ -27,8 +28,10 @@ from urllib.parse import quote
 from aiohttp import web
 
 from shoal.net.limiter import Evictor
-from shoal.net.listeners import files_reserved
+from shoal.net.listeners import RareWarnings, files_reserved
 from shoal.platforms import files_max
+
+LOGGER = logging.getLogger("shoal.consul.http")
 
 #: The timeout for the request headers in seconds, measured from the opening of the connection or
 #: from the request's first byte.
@@ -103,6 +106,7 @@ class ConnectionLimiter:
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._evictor = Evictor(self._is_over_limit, self._oldest_surplus, self._end)
+        self._warnings = RareWarnings(LOGGER.warning)
         self.silent: dict[_Connection, float] = {}
         self.idle: dict[_Connection, float] = {}
 
@@ -129,6 +133,11 @@ class ConnectionLimiter:
         """Mark a connection as idle, because the response to its request has been sent."""
         if connection.transport is not None:
             self.idle[connection] = self._loop.time()
+
+    def make_room(self, count: int) -> None:
+        """Close the `count` connections that have been without a request for longest."""
+        for connection, _ in self._oldest(0, count):
+            self._end(connection)
 
     def _end(self, connection: _Connection) -> None:
         self.asked(connection)
@@ -159,9 +168,14 @@ class ConnectionLimiter:
         surplus = max(0, len(self.silent) - SILENT_MAX)
         oldest = [*islice(self.silent.items(), surplus)]
         if (needed := -self._room() - surplus) > 0:
-            rest = chain(islice(self.silent.items(), surplus, surplus + needed), self.idle.items())
-            oldest += nsmallest(needed, rest, key=lambda each: each[1])
+            text = f"closes idle connections: too close to the limit of {files_max()} open files"
+            self._warnings.report(None, text)
+            oldest += self._oldest(surplus, needed)
         return oldest
+
+    def _oldest(self, skipped: int, count: int) -> list[tuple[_Connection, float]]:
+        rest = chain(islice(self.silent.items(), skipped, skipped + count), self.idle.items())
+        return nsmallest(count, rest, key=lambda each: each[1])
 
 
 class LimitedServer(web.Server):
@@ -179,12 +193,12 @@ class LimitedServer(web.Server):
         self._limit = limit
         self._hosts: dict[web.RequestHandler, str] = {}
         self._count: Counter[str] = Counter()
-        self._limiter = ConnectionLimiter(lambda: connections_max() - len(self._hosts))
+        self.limiter = ConnectionLimiter(lambda: connections_max() - len(self._hosts))
 
     def __call__(self) -> web.RequestHandler:
         """Return the handler of a new connection (asyncio calls this)."""
         connection = _Connection(self, loop=self._loop, **self._kwargs)
-        connection.limiter = self._limiter
+        connection.limiter = self.limiter
         return connection
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
@@ -197,7 +211,7 @@ class LimitedServer(web.Server):
             transport.close()
             return
         assert isinstance(handler, _Connection)
-        self._limiter.begun(handler)
+        self.limiter.begun(handler)
 
     def connection_lost(
         self, handler: web.RequestHandler, exc: BaseException | None = None
@@ -205,7 +219,7 @@ class LimitedServer(web.Server):
         """Remove a closed connection from the counts that enforce the connection limits."""
         super().connection_lost(handler, exc)
         assert isinstance(handler, _Connection)
-        self._limiter.asked(handler)
+        self.limiter.asked(handler)
         host = self._hosts.pop(handler)
         self._count[host] -= 1
         if not self._count[host]:
@@ -220,19 +234,3 @@ def connections_max() -> int:
     """
     files = files_max()
     return files - files_reserved(files)
-
-
-class SecureSite(web.SockSite):
-    """An HTTPS listener with a TLS handshake timeout of `HANDSHAKE_TIME` seconds."""
-
-    async def start(self) -> None:
-        """Accept connections."""
-        await web.BaseSite.start(self)
-        assert self._runner.server is not None
-        self._server = await asyncio.get_running_loop().create_server(
-            self._runner.server,
-            sock=self._sock,
-            ssl=self._ssl_context,
-            backlog=self._backlog,
-            ssl_handshake_timeout=HANDSHAKE_TIME,
-        )

@@ -29,9 +29,10 @@ from shoal.consul import page
 from shoal.consul.errors import ConsulError
 from shoal.consul.rules.networks import Networks
 from shoal.consul.state import snapshots
+from shoal.consul.web import connections
 from shoal.consul.web.bodies import Bodies
 from shoal.consul.web.certificates import ReplaceableContext, https_context
-from shoal.consul.web.connections import LimitedServer, SecureSite
+from shoal.consul.web.connections import LimitedServer
 from shoal.consul.web.request import BadQuery, Request, check_namespace, parse_options, unescape
 from shoal.consul.web.response import (
     JSON,
@@ -47,7 +48,7 @@ from shoal.consul.web.response import (
 from shoal.consul.web.response_cache import JsonBody
 from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
 from shoal.errors import NotRunning
-from shoal.net.listeners import stop_accepting
+from shoal.net.listeners import BACKLOG, Acceptor
 from shoal.net.sockets import tcp_listener
 
 if TYPE_CHECKING:
@@ -62,8 +63,6 @@ LOGGER = logging.getLogger("shoal.consul.http")
 _COMPRESS_FROM: Final = 1400
 #: Responses larger than this many bytes are compressed in a separate thread.
 _LARGE: Final = 1 << 18
-#: The listen backlog. If the backlog is full, the client's TCP stack retries after a second.
-_BACKLOG: Final = 4096
 #: The maximum number of connections accepted in one event-loop iteration. The value is far below
 #: the number of reserved file descriptors.
 _ACCEPTED: Final = 100
@@ -112,7 +111,7 @@ class HttpServer:
         }
         self._bodies = Bodies()
         self._runner: web.ServerRunner | None = None
-        self._listeners: list[socket.socket] = []
+        self._acceptors: list[Acceptor] = []
         self._secure: ReplaceableContext | None = None
 
     async def listen(self) -> tuple[Address, Address]:
@@ -142,29 +141,34 @@ class HttpServer:
             self._secure = ReplaceableContext(ssl.PROTOCOL_TLS_SERVER)
             self.use_tls(https_context(settings))
         return (
-            await self._serve(settings.http_addr, settings.http_port, None),
-            await self._serve(settings.https_addr, settings.https_port, self._secure),
+            await self._serve(server, settings.http_addr, settings.http_port, None),
+            await self._serve(server, settings.https_addr, settings.https_port, self._secure),
         )
 
-    async def _serve(self, host: str, port: int, context: ssl.SSLContext | None) -> Address:
+    async def _serve(
+        self, server: LimitedServer, host: str, port: int, context: ssl.SSLContext | None
+    ) -> Address:
         """Listen on `port` at each configured host, and return the first bound address.
 
         A negative port disables the listener.
         """
         if port < 0:
             return "", 0
-        assert self._runner is not None
-        kind = web.SockSite if context is None else SecureSite
         addresses: list[Address] = []
         for each in (host or self._agent.settings.client_addr).split():
             family = socket.AF_INET6 if ":" in each else socket.AF_INET
             listener = tcp_listener((each, port), family)
-            # asyncio accepts a whole backlog in one step, which could exhaust the file
-            # descriptors.
-            site = kind(self._runner, listener, ssl_context=context, backlog=_ACCEPTED)
-            await site.start()
-            listener.listen(_BACKLOG)
-            self._listeners.append(listener)
+            acceptor = Acceptor(
+                listener,
+                server,
+                LOGGER.warning,
+                batch=_ACCEPTED,
+                tls=context,
+                handshake_timeout=connections.HANDSHAKE_TIME,
+                make_room=partial(server.limiter.make_room, _ACCEPTED),
+            )
+            self._acceptors.append(acceptor)
+            await acceptor.start(BACKLOG)
             addresses.append(listener.getsockname()[:2])
             port = addresses[0][1]  # reuse a chosen free port on all addresses
         return addresses[0]
@@ -181,8 +185,11 @@ class HttpServer:
 
     async def close(self) -> None:
         """Close all connections."""
-        listeners, self._listeners = self._listeners, []
-        await stop_accepting(listeners)
+        acceptors, self._acceptors = self._acceptors, []
+        for acceptor in acceptors:
+            acceptor.close()
+        for acceptor in acceptors:
+            await acceptor.wait_closed()
         if self._runner is not None:
             await self._runner.cleanup()
 

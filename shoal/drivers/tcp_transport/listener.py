@@ -24,7 +24,7 @@ from shoal.drivers.tcp_transport.frames import (
 from shoal.drivers.transports import Server
 from shoal.net.addresses import format_address
 from shoal.net.listeners import Acceptor
-from shoal.net.sockets import tcp_listener
+from shoal.net.sockets import UNAVAILABLE, tcp_listeners
 
 # The limits of the connections. Beyond each, the oldest is closed.
 _HANDSHAKES_MAX: Final = 128
@@ -33,8 +33,6 @@ _UNKNOWN_MAX: Final = 16  # from all names that are not in `addresses`
 
 #: The connections that may wait in the kernel. One turn of the loop accepts them all.
 _BACKLOG: Final = 100
-#: The errors for an address, or an IP version, that this machine lacks.
-_UNAVAILABLE: Final = errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT
 #: Debian and Ubuntu map the host's own name to this address.
 _OWN_NAME: Final = "127.0.1.1"
 
@@ -63,38 +61,35 @@ class Listener:
     async def open(self, address: Address, resolver: Resolver) -> None:
         """Listen on each address of the host that this machine has, or raise `OSError`."""
         found = await resolver.resolve(address) if address[0] else [address]
-        cause = OSError(errno.EADDRNOTAVAIL, "the host name does not resolve")
-        bound: list[Address] = []
-        for host, port in dict.fromkeys(found):
-            # This does not block: `host` is an IP address, or empty for both IP versions.
-            for family, *_, target in socket.getaddrinfo(
-                host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-            ):
-                try:
-                    bound.append(await self._listen(tcp_listener(target, family)))
-                except OSError as error:
-                    if error.errno not in _UNAVAILABLE:
-                        raise
-                    cause = error
         advice = f"pass `listen=('0.0.0.0', {address[1]})`"
-        if not bound:
+        try:
+            listeners = tcp_listeners(
+                each
+                for host, port in found
+                # This does not block: `host` is an IP address, or empty for both IP versions.
+                for each in socket.getaddrinfo(
+                    host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+                )
+            )
+        except OSError as error:
+            if error.errno not in UNAVAILABLE:
+                raise
             raise OSError(
                 errno.EADDRNOTAVAIL,
-                f"cannot listen on {format_address(address)}: {cause.strerror}; if the peers reach"
+                f"cannot listen on {format_address(address)}: {error.strerror}; if the peers reach"
                 f" this server through NAT, {advice}",
-            )
+            ) from None
+        bound = [local_address(each) for each in listeners]
+        self._acceptors = [  # first, in case the start is cancelled
+            Acceptor(each, lambda: Inbound(self), self._warn, batch=_BACKLOG, for_peers=True)
+            for each in listeners
+        ]
+        for acceptor in self._acceptors:
+            await acceptor.start(_BACKLOG)
         self.address = bound[0]
         if address[0] != _OWN_NAME and all(host == _OWN_NAME for host, _ in bound):
             text = f"{address[0]!r} resolves to {_OWN_NAME}, which no other host reaches: {advice}"
             self.endpoint.warn(self.endpoint.name, Listener, text)
-
-    async def _listen(self, listener: socket.socket) -> Address:
-        acceptor = Acceptor(
-            listener, lambda: Inbound(self), self._warn, batch=_BACKLOG, for_peers=True
-        )
-        self._acceptors.append(acceptor)  # first, in case the start is cancelled
-        await acceptor.start(_BACKLOG)
-        return local_address(listener)
 
     def _warn(self, text: str) -> None:
         self.endpoint.warn(self.endpoint.name, Acceptor, text)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final, Protocol
 
@@ -52,7 +52,8 @@ class Limited(Protocol):
 class ConnectionLimiter:
     """Enforces the limits on the inbound connections of one server."""
 
-    def __init__(self) -> None:
+    def __init__(self, warn: Callable[[str, float], object]) -> None:
+        self._warn = warn
         self._loop = asyncio.get_running_loop()
         self._evictor = Evictor(
             lambda: len(self._strangers) > unauthenticated_max(), self._oldest_surplus, self._end
@@ -78,11 +79,15 @@ class ConnectionLimiter:
         kept = files_reserved(files)
         if connection.number < files - kept:  # descriptors are assigned lowest first
             return
-        idle = [*islice((guest for guest in self._guests if guest.is_idle), 2)]
-        if not idle and connection.number >= files - kept // 4:
-            idle = [connection]
+        if not self.make_room(2) and connection.number >= files - kept // 4:
+            self._end_for_room(connection)
+
+    def make_room(self, count: int) -> bool:
+        """Close the oldest idle connections, at most `count`; return whether there was one."""
+        idle = [*islice((guest for guest in self._guests if guest.is_idle), count)]
         for each in idle:
-            self._end(each)
+            self._end_for_room(each)
+        return bool(idle)
 
     def greeted(self, connection: Limited) -> None:
         """Record that an inbound connection has completed the handshake of Shoal's protocol."""
@@ -116,6 +121,10 @@ class ConnectionLimiter:
         self._guests.pop(connection, None)
         self._retrying.pop(connection, None)
         self.holds(connection, 0)
+
+    def _end_for_room(self, connection: Limited) -> None:
+        self._warn(f"too close to the limit of {files_max()} open files", self._loop.time())
+        self._end(connection)
 
     def _end(self, connection: Limited) -> None:
         self.left(connection)

@@ -22,6 +22,7 @@ from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from raft.discovery.peers import server_name
 from shoal import timeouts
+from shoal.net.listeners import Acceptor
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
@@ -123,8 +124,8 @@ class StoreServer:
         self.is_over = False
         self._peers = PeerConnections(machine, security, logger, self._lost)
         self._connections: dict[InboundConnection, None] = {}  # an ordered set
-        self.limiter = ConnectionLimiter()
         self.warnings = RateLimitedLog(logger, machine.name)
+        self.limiter = ConnectionLimiter(self.warnings.tell)
         self._answered: list[Answering] = []
         self._deferred: list[Callable[[], None]] = []
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
@@ -141,17 +142,20 @@ class StoreServer:
             lambda: self._store.raft.leader is not None,
         )
         self._claim_waiters = ClaimWaiters(self._watches, self._store.replica)
-        self._server: asyncio.Server | None = None
+        self._server: Acceptor | None = None
         self.objects: Objects = NoObjects()
 
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
-        self._server = await self._loop.create_server(
-            self._accept, sock=listener, backlog=_ACCEPT_BATCH
+        self._server = Acceptor(
+            listener,
+            self._accept,
+            partial(self._logger.warning, "%s: %s", self._machine.name),
+            batch=_ACCEPT_BATCH,
+            for_peers=True,
+            make_room=partial(self.limiter.make_room, _ACCEPT_BATCH),
         )
-        # asyncio uses `backlog` both as its batch size and as the socket's backlog. Unauthenticated
-        # connections could fill such a short backlog, and members would then wait for seconds.
-        listener.listen(BACKLOG)
+        await self._server.start(BACKLOG)
 
     def _accept(self) -> InboundConnection:
         return InboundConnection(self)

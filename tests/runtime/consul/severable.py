@@ -102,15 +102,12 @@ class LossyLoop(asyncio.SelectorEventLoop):
         )
         return LossyTransport(transport), protocol
 
-    async def create_server(self, protocol_factory: Any, *args: Any, **options: Any) -> Any:
-        if not isinstance(protocol_factory, Server):  # that is HTTP
-            protocol_factory = lossy(protocol_factory)
-        return await super().create_server(protocol_factory, *args, **options)
-
     async def connect_accepted_socket(
         self, protocol_factory: Any, *args: Any, **options: Any
     ) -> Any:
-        return await super().connect_accepted_socket(lossy(protocol_factory), *args, **options)
+        if not isinstance(protocol_factory, Server):  # that is HTTP
+            protocol_factory = lossy(protocol_factory)
+        return await super().connect_accepted_socket(protocol_factory, *args, **options)
 
 
 def lossy(factory: Callable[[], Any]) -> Callable[[], Any]:

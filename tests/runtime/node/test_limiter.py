@@ -48,7 +48,7 @@ def test_a_burst_of_connections_that_handshake_in_time_is_accepted(
     monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 2)
 
     async def story() -> None:
-        room, visitors = ConnectionLimiter(), [Visitor() for _ in range(6)]
+        room, visitors = ConnectionLimiter(lambda *_: None), [Visitor() for _ in range(6)]
         for visitor in visitors:
             enter(room, visitor, greets=False)
         assert not closed(visitors)  # their handshakes may still be unread
@@ -63,7 +63,7 @@ def test_a_burst_of_connections_that_handshake_in_time_is_accepted(
 
 def test_incomplete_frames_have_a_limit_together() -> None:
     async def story() -> None:
-        room, visitors = ConnectionLimiter(), [Visitor() for _ in range(5)]
+        room, visitors = ConnectionLimiter(lambda *_: None), [Visitor() for _ in range(5)]
         served = [enter(room, visitor) for visitor in visitors]
         for each in served[:4]:
             room.holds(each, PARTS_BYTES_MAX // 4)
@@ -83,7 +83,7 @@ def test_idle_clients_are_evicted_when_file_descriptors_run_low(
 
     async def story() -> None:
         room, visitors = (
-            ConnectionLimiter(),
+            ConnectionLimiter(lambda *_: None),
             [Visitor(is_idle=False), *(Visitor() for _ in range(4))],
         )
         for visitor in visitors:
@@ -97,7 +97,7 @@ def test_idle_clients_are_evicted_when_file_descriptors_run_low(
         for visitor in visitors:
             visitor.is_idle = False
         busy, last = Visitor(number=600, is_idle=False), Visitor(number=999)
-        room = ConnectionLimiter()
+        room = ConnectionLimiter(lambda *_: None)
         enter(room, busy)
         enter(room, last)
         assert (busy.is_closed, last.is_closed) == (False, True)

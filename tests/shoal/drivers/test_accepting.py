@@ -3,7 +3,6 @@
 import asyncio
 import errno
 import os
-import select
 import socket
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from unittest.mock import AsyncMock, Mock
@@ -99,25 +98,31 @@ async def scrape(peer):
 
 
 @on_both_loops
-def test_the_metrics_port_logs_little_while_no_descriptor_is_free(run):
+def test_a_scrape_waits_for_a_free_descriptor_with_one_warning(run, caplog):
     async def main():
-        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
         async with await serve(str, "127.0.0.1", 0) as server:
-            address = server.sockets[0].getsockname()
             with socket.socket() as peer:
                 with no_descriptors():
-                    peer.connect(address)
-                    await until(lambda: errors or select.select([peer], [], [], 0)[0])
-                    assert len(errors) < 5
-                if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
-                    assert await scrape(peer) == b"HTTP/1.1 200"
-                else:  # uvloop closes a connection that it cannot accept.
-                    await assert_closed(peer)
-            with socket.create_connection(address) as peer:
-                assert await scrape(peer) == b"HTTP/1.1 200"
+                    peer.connect(server.sockets[0].getsockname())
+                    await until(lambda: caplog.records)
+                return await scrape(peer)
 
-    errors = []
-    run(main())
+    assert run(main()) == b"HTTP/1.1 200"
+    (record,) = caplog.records
+    assert record.message.startswith("cannot accept a connection")
+
+
+@on_both_loops
+def test_the_metrics_port_closes_its_oldest_silent_connection(run):
+    async def main():
+        async with await serve(str, "127.0.0.1", 0) as server:
+            address = server.sockets[0].getsockname()
+            with ExitStack() as stack:
+                peers = [stack.enter_context(socket.create_connection(address)) for _ in range(65)]
+                await asyncio.wait_for(assert_closed(peers[0]), 5)
+                return [await scrape(peer) for peer in peers[1:]]
+
+    assert run(main()) == [b"HTTP/1.1 200"] * 64
 
 
 @on_both_loops

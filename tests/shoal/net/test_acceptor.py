@@ -13,8 +13,8 @@ import pytest
 
 from shoal import platforms
 from shoal.net import listeners
-from shoal.net.listeners import Acceptor
-from shoal.net.sockets import tcp_listener
+from shoal.net.listeners import Acceptor, Listeners
+from shoal.net.sockets import tcp_listener, unix_listener
 from tests.support.certificates import Authority
 from tests.support.loops import on_both_loops
 from tests.support.tcp_transports import until
@@ -175,3 +175,75 @@ def test_a_stalled_handshake_ends_silently_at_its_timeout_or_at_the_close(run, t
         return it.warnings
 
     assert run(main()) == []
+
+
+def plain(listener):
+    return Acceptor(listener, asyncio.Protocol, id, batch=1)
+
+
+@on_both_loops
+def test_listeners_serve_every_address_until_their_task_is_cancelled(run):
+    async def main():
+        server = await Listeners.open("localhost", 0, plain)
+        addresses = [each.getsockname()[:2] for each in server.sockets]
+        await server.start_serving()
+        serving = server.get_loop().create_task(server.serve_forever())
+        await asyncio.sleep(0)
+        assert server.is_serving()
+        assert not serving.done()
+        serving.cancel()
+        await server.wait_closed()
+        assert (server.is_serving(), server.sockets) == (False, ())
+        return addresses
+
+    addresses = run(main())
+    assert "127.0.0.1" in dict(addresses)
+    for address in addresses:
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(address)
+
+
+def test_a_start_that_fails_frees_the_port(monkeypatch):
+    def make(listener):
+        made.append(listener)
+        return plain(listener)
+
+    async def main():
+        with pytest.raises(OSError, match="failed"):
+            await Listeners.open("127.0.0.1", 0, make)
+        with pytest.raises(OSError, match="failed"):
+            await make(tcp_listener(("127.0.0.1", 0), socket.AF_INET)).__aenter__()
+
+    made = []
+    monkeypatch.setattr(Acceptor, "start", Mock(side_effect=OSError("failed")))
+    asyncio.run(main())
+    assert [each.fileno() for each in made] == [-1, -1]
+
+
+def test_a_block_accepts_until_its_end():
+    async def main():
+        served = asyncio.Queue()
+        listener = tcp_listener(("127.0.0.1", 0), socket.AF_INET)
+        factory = listeners.streams(lambda _, writer: served.put_nowait(writer))
+        async with Acceptor(listener, factory, id, batch=1):
+            with socket.create_connection(listener.getsockname()):
+                (await served.get()).close()
+        assert listener.fileno() == -1
+
+    asyncio.run(main())
+
+
+@pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
+def test_a_unix_socket_can_have_tls(tls, tmp_path, monkeypatch):
+    async def main():
+        listener = unix_listener("socket", backlog=1)
+        async with Acceptor(listener, asyncio.Protocol, warnings.append, batch=1, tls=tls):
+            with socket.socket(socket.AF_UNIX) as client:
+                client.connect("socket")
+                client.sendall(b"GET / HTTP/1.1\r\n\r\n")
+                await until(lambda: warnings)
+
+    warnings = []
+    monkeypatch.chdir(tmp_path)  # a socket's path must be short
+    asyncio.run(main())
+    assert warnings == ["refused a TLS connection from this host: HTTP_REQUEST"]

@@ -11,8 +11,8 @@ from raft import Config
 from raft.codec import encode
 from raft.messages import ReadIndex
 from shoal.drivers import resolver
-from shoal.drivers.tcp_transport import listener
 from shoal.drivers.tcp_transport.frames import Greeting
+from shoal.net import sockets
 from tests.support.call_transports import noise
 from tests.support.raft_drivers import virtual
 from tests.support.tcp_transports import (
@@ -342,8 +342,8 @@ async def test_the_listener_skips_an_address_that_the_machine_lacks(cluster, dns
             raise OSError(errno.EADDRNOTAVAIL, "not available")
         return original(address, family)
 
-    original = listener.tcp_listener
-    monkeypatch.setattr(listener, "tcp_listener", tcp_listener)
+    original = sockets.tcp_listener
+    monkeypatch.setattr(sockets, "tcp_listener", tcp_listener)
     dns["b.test"] = [C, B, B]
     async with running("a") as a, running("b", NAMED) as b:
         await deliver(a, b)
