@@ -54,9 +54,28 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
         reason += f", and {raft.id!r} has not joined a Raft cluster{advice}{if_renamed(raft)}"
     elif raft.last_index < raft.configuration.bootstrap_index:
         reason += ", and this server has only a part of the initial state: start one that has it"
+    elif wait := why_no_election(raft):
+        reason += f", and {wait}"
     elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
         reason += f", and the leader has yet to commit {leader.backlog_size} bytes"
     return Failure(FailureCode.TIMEOUT, reason)
+
+
+def why_no_election(raft: Raft) -> str:
+    """Return why an empty log keeps this server from being elected, or ""."""
+    elections = raft._server.elections  # noqa: SLF001
+    if elections.rival:
+        return (
+            f"this server is empty, but {elections.rival!r} leads a cluster that has a member of"
+            " its name: after a lost disk, start it under a new name and without `initial`;"
+            " otherwise, stop that cluster and restart this server"
+        )
+    if elections.awaited:
+        return (
+            f"the election waits for {elections.awaited}: a majority that needs a server with an"
+            " empty log counts only if all voters run and agree"
+        )
+    return ""
 
 
 def if_renamed(raft: Raft) -> str:

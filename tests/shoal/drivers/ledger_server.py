@@ -1,6 +1,6 @@
 """A server with `Extended` and a lock, which loads itself. It also runs on the last release.
 
-    python ledger_server.py NAME plaintext|keyring|tls NAME=PORT...
+    python ledger_server.py NAME plaintext|keyring|tls initial|discovery NAME=PORT,GOSSIP_PORT...
 
 With `tls`, it reads `ca.crt`, `NAME.crt` and `NAME.key`.
 It prints a line of JSON for each result. It reads the lines `idle`, which ends the load, and
@@ -11,7 +11,7 @@ import asyncio
 import json
 import sys
 import uuid
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import kvstore as kv
 import shoal
@@ -19,7 +19,7 @@ from memberlist import Keyring
 from raft.statemachine import Extended, Settings, for_extension
 from shoal import txn
 from shoal.disk import LogDirectory
-from shoal.drivers import RaftDriver, TcpTransport
+from shoal.drivers import GossipDiscovery, RaftDriver, TcpTransport
 
 
 class Ledger:
@@ -67,20 +67,28 @@ async def repeat(job, argument, idle):
         await asyncio.sleep(0.02)
 
 
-async def main(name, mode, *places):
-    addresses = {peer: ("127.0.0.1", int(port)) for peer, port in (it.split("=") for it in places)}
+async def main(name, mode, forming, *places):
+    addresses, seeds = {}, {}
+    for peer, ports in (place.split("=") for place in places):
+        addresses[peer], seeds[peer] = (("127.0.0.1", int(port)) for port in ports.split(","))
     files = "ca.crt", f"{name}.crt", f"{name}.key"
     security = {"plaintext": True, "keyring": Keyring([b"k" * 32]), "tls": files}
     transport = TcpTransport(addresses, **{mode: security[mode]})
+    gossip = GossipDiscovery(seeds[name], seeds.values(), keyring=security["keyring"])
+    arguments = {
+        "initial": {"initial": list(addresses)},
+        "discovery": {"expect": len(addresses), "announce": gossip.announce},
+    }
     server = RaftDriver(
         Extended(kv.Replica(), Ledger()),
         name,
         LogDirectory(name),
         send=transport.send,
-        initial=list(addresses),
         settings=Settings(snapshot_entries=100, digest_interval=0.5),
+        **arguments[forming],
     )
-    async with transport.run(server), server, shoal.DriverCoordinator(server) as store:
+    pool = gossip.run(server) if forming == "discovery" else nullcontext()
+    async with transport.run(server), pool, server, shoal.DriverCoordinator(server) as store:
         await server.ready()
         report("ready", shoal.__path__[0])
         idle, jobs = asyncio.Event(), [(increment, store), *[(append, server)] * 4]

@@ -22,18 +22,18 @@ SERVER = Path(__file__).with_name("ledger_server.py")
 
 
 class Servers(ExitStack):
-    def __init__(self, folder, mode):
+    def __init__(self, folder, mode, forming):
         super().__init__()
-        self.folder, self.mode, self.processes = folder, mode, {}
+        self.folder, self.processes = folder, {}
         authority = Authority(folder)
         for name in NAMES:
             authority.issue(name)
-        self.places = [f"{name}={free_port()}" for name in NAMES]
+        self.arguments = [mode, forming, *(f"{name}={free_port()},{free_port()}" for name in NAMES)]
 
     def start(self, name, code):
         with (self.folder / f"{name}.jsonl").open("ab") as output:
             self.processes[name] = process = subprocess.Popen(
-                [sys.executable, "-P", SERVER, name, self.mode, *self.places],
+                [sys.executable, "-P", SERVER, name, *self.arguments],
                 cwd=self.folder,
                 env=os.environ | {"PYTHONPATH": str(code)},
                 stdin=subprocess.PIPE,
@@ -67,30 +67,52 @@ class Servers(ExitStack):
         wait_until(lambda: len(self.reports(request)) == len(NAMES))
         return self.reports(request)
 
-
-@pytest.mark.parametrize("mode", ["plaintext", "keyring", "tls"])
-def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(tmp_path, mode):
-    old = unpack(tmp_path / "release")
-
-    with Servers(tmp_path, mode) as servers:
-        for name in NAMES:
-            servers.start(name, old)
-        servers.wait_for("row", 50)
-        for name, code in ("a", ROOT), ("b", ROOT), ("a", old), ("c", ROOT), ("a", ROOT):
-            servers.stop(name)
-            servers.start(name, code)
-            servers.wait_for("row", 50)
-            servers.wait_for("count", 3)
-            assert servers.reports("ready", name)[-1] == [str(code / "shoal")]
-        servers.ask("idle")
-        first, *others = servers.ask("dump")
+    def check(self):
+        """End the load, and compare every server's state with the acknowledged results."""
+        self.ask("idle")
+        first, *others = self.ask("dump")
 
         rows, counter = first
         assert others == [first, first]
         assert len(rows) == len(set(rows))
-        assert all(rows[position] == row for position, row in servers.reports("row"))
-        values, tokens = zip(*sorted(servers.reports("count")), strict=True)
+        assert all(rows[position] == row for position, row in self.reports("row"))
+        values, tokens = zip(*sorted(self.reports("count")), strict=True)
         assert len(values) == len(set(values))
         assert list(tokens) == sorted(set(tokens))
         assert values[-1] <= counter
-        print(f"{len(servers.reports('row'))} commands and {len(values)} holds were acknowledged")
+        print(f"{len(self.reports('row'))} commands and {len(values)} holds were acknowledged")
+
+
+@pytest.mark.parametrize(
+    ("mode", "forming"), [("plaintext", "initial"), ("keyring", "discovery"), ("tls", "initial")]
+)
+def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(
+    tmp_path, mode, forming
+):
+    old = unpack(tmp_path / "release")
+
+    with Servers(tmp_path, mode, forming) as servers:
+        for name in NAMES:
+            servers.start(name, old)
+        servers.wait_for("row", 50)
+        for code in ROOT, old:
+            for name in NAMES:
+                servers.stop(name)
+                servers.start(name, code)
+                servers.wait_for("row", 50)
+                servers.wait_for("count", 3)
+                assert servers.reports("ready", name)[-1] == [str(code / "shoal")]
+        servers.check()
+
+
+@pytest.mark.parametrize("forming", ["initial", "discovery"])
+@pytest.mark.parametrize("upgraded", ["a", "ab"])
+def test_servers_of_both_releases_form_one_cluster(tmp_path, upgraded, forming):
+    old = unpack(tmp_path / "release")
+
+    with Servers(tmp_path, "keyring", forming) as servers:
+        for name in NAMES:
+            servers.start(name, ROOT if name in upgraded else old)
+        servers.wait_for("row", 50)
+        servers.wait_for("count", 1)
+        servers.check()
