@@ -196,11 +196,14 @@ class RaftClient:
             self._calls[task := loop.create_task(self._make(call))] = call
             task.add_done_callback(self._calls.pop)
 
+    def _carry(self, call: Call) -> Awaitable[bytes]:
+        return self._call(call.server, call.encode())
+
     async def _make(self, call: Call) -> None:
         reply: bytes | Exception
         try:
             async with timeouts.timeout(call.timeout):
-                reply = bytes(memoryview(await self._call(call.server, call.encode())))
+                reply = bytes(memoryview(await self._carry(call)))
             self._last_error = None
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
             self._last_error, reply = error, _as_reply(error)

@@ -6,6 +6,7 @@
 | recording.py | counters, and distributions of durations and sizes |
 | serving.py | an HTTP endpoint for Prometheus to scrape |
 | memory.py | the memory limit of the process |
+| certificate_expiry.py | when TLS certificates expire |
 
 The protocol state machines keep their own counters, which are read when Prometheus scrapes. This
 package records measurements that the state machines cannot make, such as disk and request

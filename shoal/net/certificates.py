@@ -161,7 +161,7 @@ class GivenContext(Pair):
         return self._context, self._context
 
 
-def read_tls(tls: object, *, serves: bool) -> Certificates:
+def read_tls(tls: object, *, serves: bool) -> Pair:
     """Return the certificates that a node's `tls` argument specifies.
 
     Raises:

@@ -37,6 +37,7 @@ class TlsStream:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, accepts, name)
+        self.context = context
         self.is_ready = False
         self.on_peer: Callable[[bytes], None] | None = None
 

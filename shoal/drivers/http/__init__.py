@@ -1,0 +1,21 @@
+"""Remote clients over HTTPS. It needs the extra `http`.
+
+`serve_clients` opens a port of a `RaftDriver` to clients, and `HttpClient` calls such ports.
+"""
+
+# The server is `server`, with `routes`, `availability`, `transfers` and `connections`. The client
+# is `client`, with `queries` and `pool`. Both use `bodies` and `security`.
+
+from importlib.util import find_spec
+
+if find_spec("aiohttp") is None:
+    raise ModuleNotFoundError(
+        "shoal.drivers.http needs the module aiohttp: install Shoal with the extra http (in a"
+        " checkout: pip install '.[http]')",
+        name="aiohttp",
+    )
+
+from shoal.drivers.http.client import HttpClient
+from shoal.drivers.http.server import serve_clients
+
+__all__ = ["HttpClient", "serve_clients"]

@@ -1,0 +1,258 @@
+"""The connections of one client, which cost a busy cluster about one handshake.
+
+A `RemoteClient` turns to another server after each refusal or silence. In a crowd, every server is
+slow to shake hands, and each such turn would add a handshake. Three rules prevent that:
+
+1. An attempt to connect, a *dial*, outlasts its call, and so keeps its place in the server's queue.
+   The first that succeeds ends the others.
+2. During a dial, and after a slow one, the client sees no server that would need another.
+3. Once every server has failed, the dials slow down.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import Collection, Iterator, Mapping
+from functools import lru_cache, partial
+from io import BytesIO
+from math import inf
+from random import Random
+from typing import Any, Final, NamedTuple
+
+import aiohttp
+from yarl import URL
+
+from shoal.drivers.http.bodies import OVERHEAD, RESULT_MAX, read_body
+from shoal.net.certificates import Pair
+
+#: The most connections to one server.
+_CONNECTIONS_MAX: Final = 16
+#: Seconds after which an idle connection is closed.
+_IDLE: Final = 600.0
+#: The limit on one dial.
+_DIAL: Final = aiohttp.ClientTimeout(connect=30)
+#: A call stops waiting for a connection this many seconds before its caller stops waiting for it.
+_MARGIN: Final = 0.1
+#: The longest pause before a dial, in seconds.
+_PAUSE_MAX: Final = 1.5
+#: aiohttp warns of a larger body, unless it is a file.
+_BYTES_MAX: Final = 1 << 20
+
+
+class Response(NamedTuple):
+    status: int
+    body: bytes
+
+    def __str__(self) -> str:
+        return f"HTTP status {self.status}: {self.body[:300].decode(errors='replace').strip()}"
+
+
+class _NotSent(Exception):
+    """No connection was found. It is no `OSError`, which aiohttp would wrap."""
+
+
+class _Link:
+    """The connections to one address."""
+
+    def __init__(self) -> None:
+        self.transports: set[asyncio.Transport] = set()
+        self.dials: set[asyncio.Task[Exception | None]] = set()
+
+    def is_open(self) -> bool:
+        return any(not each.is_closing() for each in self.transports)
+
+    def add(self, transport: asyncio.Transport | None) -> None:
+        if transport is not None and transport not in self.transports:
+            self.transports = {transport, *(t for t in self.transports if not t.is_closing())}
+
+
+@lru_cache(256)
+def _route(url: str, path: str, scheme: str) -> URL:
+    parsed = URL(url)
+    if parsed.scheme != scheme or not parsed.host:
+        how = "`tls`" if scheme == "https" else "`plaintext=True`"
+        raise ValueError(f"with {how}, each URL must have the form {scheme}://HOST:PORT")
+    return parsed.with_path(f"{parsed.path.rstrip('/')}/{path}")
+
+
+class Pool(Collection[str]):
+    """Posts to servers. As a collection, it has the names of those that the client may use now.
+
+    Attributes:
+        current: The server that last responded.
+    """
+
+    def __init__(
+        self, urls: Collection[str], certificates: Pair | None, retry_timeout: float
+    ) -> None:
+        self._urls, self._certificates, self._retry_timeout = urls, certificates, retry_timeout
+        self._scheme = "http" if certificates is None else "https"
+        for name in urls:
+            self._url(name, "")
+        self.current: str | None = None
+        self._session: aiohttp.ClientSession | None = None
+        self._links: dict[tuple[str | None, int | None], _Link] = {}
+        self._chosen, self._chosen_until = _Link(), -inf  # for rule 2
+        self._failures, self._failing_since = 0, inf  # for rule 3
+        self._last_failure = ""
+        self._rng = Random()
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._urls if time.monotonic() >= self._chosen_until else name in [*self]
+
+    def __iter__(self) -> Iterator[str]:
+        names, chosen = list(self._urls), self._chosen
+        if time.monotonic() < self._chosen_until and (chosen.dials or chosen.is_open()):
+            links = {name: self._link_of(name) for name in names}
+            if chosen in links.values():
+                return (name for name, link in links.items() if link is chosen or link.is_open())
+        return iter(names)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def stay(self) -> None:
+        """For a moment, hide the servers that would need a dial, if `current` needs none."""
+        if self.current in self._urls and (now := time.monotonic()) >= self._chosen_until:
+            self._chosen, self._chosen_until = self._link_of(self.current), now + _MARGIN
+
+    async def post(self, name: str, path: str, data: bytes, seconds: float) -> Response:
+        """Make one request, whose caller waits for `seconds`.
+
+        Raises:
+            ConnectionRefusedError: The server has not received the request.
+        """
+        self._session = self._session or aiohttp.ClientSession(
+            connector=_Connector(self), cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
+        )
+        wait = max(min(0.9 * self._retry_timeout, seconds - min(_MARGIN, seconds / 2)), 1e-6)
+        try:
+            async with self._session.post(
+                self._checked_url(name, path),
+                data=data if len(data) <= _BYTES_MAX else BytesIO(data),
+                ssl=self._certificates is None or self._certificates.contexts()[1],
+                timeout=aiohttp.ClientTimeout(connect=wait, ceil_threshold=inf),
+                allow_redirects=False,
+                skip_auto_headers=("Accept", "Accept-Encoding", "User-Agent"),
+            ) as response:
+                body = await read_body(response.content, RESULT_MAX + OVERHEAD)
+        except _NotSent as error:
+            raise ConnectionRefusedError(str(error)) from None
+        except aiohttp.ClientError as error:
+            # In TLS 1.3, a client learns only from this alert that its handshake has failed.
+            if isinstance(cause := error.__cause__, ssl.SSLError) and _is_refusal(cause):
+                text = f"the server has refused this client's certificate ({cause.reason})"
+                self._on_failure(text)
+                raise ConnectionRefusedError(text) from None
+            self._on_failure(str(error))
+            raise
+        self.current, self._failures, self._failing_since = name, 0, inf
+        return Response(response.status, body)
+
+    async def close(self, calls: list[asyncio.Task[Any]]) -> None:
+        """Close the connections, once the cancelled `calls` have ended."""
+        dials = [dial for link in self._links.values() for dial in link.dials]
+        for dial in dials:
+            dial.cancel()
+        await asyncio.gather(*calls, *dials, return_exceptions=True)
+        if self._session is not None:
+            # A frozen server would never confirm the end of a TLS connection.
+            for link in self._links.values():
+                for transport in link.transports:
+                    if not transport.is_closing():
+                        transport.abort()
+            await self._session.close()
+
+    def _url(self, name: str, path: str) -> URL:
+        url = self._urls[name] if isinstance(self._urls, Mapping) else name
+        return _route(url, path, self._scheme)
+
+    def _checked_url(self, name: str, path: str) -> URL:
+        try:
+            return self._url(name, path)
+        except (KeyError, TypeError, ValueError) as error:  # The caller has changed `urls`.
+            raise _NotSent(f"it has no valid URL: {error}") from None
+
+    def _link_of(self, name: str) -> _Link:
+        try:
+            url = self._checked_url(name, "")
+        except _NotSent:
+            return _Link()
+        return self._links.get((url.host, url.port)) or _Link()
+
+    def _on_failure(self, cause: str) -> None:
+        self._failures, self._last_failure = self._failures + 1, cause
+        self._failing_since = min(self._failing_since, time.monotonic())
+
+    # --- for the connector
+
+    async def connect(self, url: URL, connect: Any, timeout: aiohttp.ClientTimeout) -> Any:
+        """Return the result of `connect(timeout)`, once the address has a connection."""
+        if (link := self._links.get(address := (url.host, url.port))) is None:
+            self._links = {k: v for k, v in self._links.items() if v.dials or v.is_open()}
+            link = self._links[address] = _Link()
+        try:
+            if not link.is_open():
+                await self._await_dial(link, connect, timeout.connect or 0)
+            connection = await connect(timeout)
+        except (aiohttp.ClientError, OSError) as error:
+            raise _NotSent(str(error) or "no connection is free") from None
+        link.add(connection.transport)
+        return connection
+
+    async def _await_dial(self, link: _Link, connect: Any, seconds: float) -> None:
+        now = time.monotonic()
+        is_overdue = link is not self._chosen or now >= self._chosen_until
+        # A lone address may be a balancer's, where another dial reaches another server.
+        if not link.dials or (is_overdue and len(self._urls) == 1):
+            pause = 0.0
+            if self._failures >= len(self._urls):
+                pause = self._rng.uniform(0.5, 1) * min(now - self._failing_since, _PAUSE_MAX)
+            link.dials.add(dial := asyncio.create_task(self._dial(link, connect, pause)))
+            dial.add_done_callback(link.dials.remove)
+            self._chosen, self._chosen_until = link, now + pause + 0.8 * self._retry_timeout
+        elif not is_overdue:
+            seconds = min(seconds, self._chosen_until + 0.1 * self._retry_timeout - now)
+        done, _ = await asyncio.wait(
+            link.dials, timeout=seconds, return_when=asyncio.FIRST_COMPLETED
+        )
+        if not link.is_open():
+            errors = [each.result() for each in done if not each.cancelled()]
+            earlier = f"; the last failure: {self._last_failure}" if self._failures else ""
+            raise _NotSent(next(filter(None, errors), f"still connecting{earlier}"))
+
+    async def _dial(self, link: _Link, connect: Any, pause: float) -> Exception | None:
+        """Add a connection to aiohttp's pool, or return the error."""
+        if pause:
+            await asyncio.sleep(pause)
+        began = time.monotonic()
+        try:
+            connection = await connect(_DIAL)
+        except (aiohttp.ClientError, OSError) as error:
+            self._on_failure(str(error))
+            return error
+        link.add(connection.transport)
+        connection.release()
+        for other in self._links.values():
+            for dial in other.dials - {asyncio.current_task()}:
+                dial.cancel()
+        now = time.monotonic()
+        self._chosen = link
+        self._chosen_until = now + min(3 * (now - began), 2 * self._retry_timeout)
+        return None
+
+
+def _is_refusal(error: ssl.SSLError) -> bool:
+    reason = error.reason or ""
+    return "_ALERT_" in reason and ("CERTIFICATE" in reason or reason.endswith("UNKNOWN_CA"))
+
+
+class _Connector(aiohttp.TCPConnector):
+    def __init__(self, pool: Pool) -> None:
+        super().__init__(limit=0, limit_per_host=_CONNECTIONS_MAX, keepalive_timeout=_IDLE)
+        self._pool = pool
+
+    async def connect(self, req: aiohttp.ClientRequest, traces: Any, timeout: Any) -> Any:
+        return await self._pool.connect(req.url, partial(super().connect, req, traces), timeout)

@@ -1,0 +1,147 @@
+"""Opens the clients' port of a server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import time
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from ssl import SSLContext
+from typing import Any, Final
+
+from aiohttp import web
+
+from raft.arguments import check_type
+from shoal import timeouts
+from shoal.drivers.http.availability import Availability
+from shoal.drivers.http.bodies import RESULT_MAX
+from shoal.drivers.http.connections import Connections
+from shoal.drivers.http.routes import Routes
+from shoal.drivers.http.security import read_security
+from shoal.drivers.http.transfers import SMALL
+from shoal.drivers.raft_common.log_messages import ServerLog
+from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.metrics.certificate_expiry import CLIENT_PORT, expiry_times
+from shoal.net.certificates import Files, Pair
+from shoal.net.listeners import Acceptor
+from shoal.net.sockets import tcp_listener
+
+#: The kernel's queue, and how many connections leave it in one turn of the loop.
+_BACKLOG, _BATCH = 4096, 128
+#: Seconds after which an idle connection is closed. `HttpClient` closes its own sooner.
+_IDLE: Final = 900.0
+#: Seconds that the requests in progress have at the end.
+_GRACE: Final = 1.0
+
+
+@asynccontextmanager
+async def serve_clients(
+    server: RaftDriver[Any],
+    host: str,
+    port: int,
+    *,
+    tls: Files | SSLContext | None = None,
+    plaintext: bool = False,
+    answer_max: int = 16 << 20,
+    routes: Iterable[web.AbstractRouteDef] = (),
+) -> AsyncIterator[int]:
+    """Serve `HttpClient`s inside an `async with` block, whose value is the port.
+
+    A client can read and change all data, so exactly one of `tls` and `plaintext` is required.
+    During the block, `server.metrics()` also tells when the certificates expire. At its end,
+    requests in progress have a second to finish. `HttpClient` has an example.
+
+    Args:
+        server: The server. Enter its block first.
+        host: An address or a name of this host, or "" for all its addresses.
+        port: The port; 0 selects a free one.
+        tls: Three PEM files: the certificate of the clients' CA, this server's certificate, and its
+            private key. A new connection uses the files as they are then. It may instead be an
+            `ssl.SSLContext` with `CERT_REQUIRED`.
+        plaintext: Use no TLS. Anyone who reaches the port can then read and change the data.
+        answer_max: The largest answer to a query, in bytes, up to 64 MiB.
+        routes: Further routes that every client may call, such as `[web.get("/path", handler)]`.
+
+    Raises:
+        OSError: The address cannot be bound.
+        ValueError: The files cannot be used.
+    """
+    check_type(server, RaftDriver, "server")
+    check_type(answer_max, int, "answer_max")
+    if not 0 < answer_max <= RESULT_MAX:
+        raise ValueError(f"answer_max must be from 1 to {RESULT_MAX} bytes, not {answer_max}")
+    certificates = read_security(tls, plaintext=plaintext)
+    if certificates is not None:
+        certificates.accepting()  # fails for a client's context
+    availability, log = Availability(server), ServerLog(server.name)
+    application = Routes(server, availability, answer_max).application()
+    application.add_routes(routes)
+    runner = web.AppRunner(
+        application,
+        handler_cancellation=True,  # An overloaded server must not work for clients that have left.
+        shutdown_timeout=_GRACE,
+        keepalive_timeout=_IDLE,
+        read_bufsize=SMALL,
+        auto_decompress=False,
+        access_log=None,
+        logger=_QuietLog(log),
+    )
+    await runner.setup()
+    assert runner.server is not None
+    connections, acceptors = Connections(runner.server, certificates, log), list[Acceptor]()
+    tasks = [
+        *map(asyncio.create_task, (connections.shake_hands(), availability.follow(connections)))
+    ]
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(_close, acceptors, runner, connections, tasks)
+        found = await asyncio.get_running_loop().getaddrinfo(
+            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
+        listeners = [tcp_listener(target, family) for family, *_, target in dict.fromkeys(found)]
+        warn = partial(log.write, logging.WARNING)
+        acceptors += [Acceptor(each, connections, warn, batch=_BATCH) for each in listeners]
+        for acceptor in acceptors:
+            await acceptor.start(_BACKLOG)
+        yield listeners[0].getsockname()[1]
+
+
+def _expiries(certificates: Pair, connections: Connections) -> dict[str, float]:
+    return expiry_times(certificates.contexts()[0], CLIENT_PORT) | connections.visitors.times()
+
+
+async def _close(
+    acceptors: list[Acceptor],
+    runner: web.AppRunner,
+    connections: Connections,
+    tasks: list[asyncio.Task[None]],
+) -> None:
+    for task in tasks:
+        task.cancel()
+    for acceptor in acceptors:
+        acceptor.close()
+    with timeouts.shield_from_anyio():
+        try:
+            for acceptor in acceptors:
+                await acceptor.wait_closed()
+            await runner.cleanup()
+        finally:
+            for connection in list(connections.open):
+                connection.abort()
+        await asyncio.wait(tasks)
+
+
+class _QuietLog(logging.LoggerAdapter[logging.Logger]):
+    """Takes aiohttp's messages, which include a traceback for each malformed request."""
+
+    def __init__(self, log: ServerLog) -> None:
+        super().__init__(logging.getLogger("shoal.raft"))
+        self._server_log = log
+
+    def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
+        if level >= logging.WARNING:
+            error = kwargs.get("exc_info")
+            error = error if isinstance(error, BaseException) else None
+            self._server_log.recurring(type(error), str(msg) % args, time.monotonic(), error)
