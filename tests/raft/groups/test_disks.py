@@ -256,3 +256,23 @@ def test_a_drop_on_a_former_host_does_not_wait_for_a_host_that_was_retired_since
 
     assert not hosts.replicas("g")
     assert hosts.is_silent()
+
+
+def test_an_empty_host_and_one_that_never_ran_the_group_cannot_overwrite_its_last_replica():
+    hosts = Hosts(first_hosts="")
+    hosts.partition(["c"])
+    hosts.do("a", "create", ABC)
+    hosts.do("a", "submit", b"first")
+    hosts.run(3.0)
+    hosts.partition(["b"])
+    hosts.lose_disk("a")
+    hosts._losses["g"] = 2  # The simulator expects a second history only after two lost disks.
+    hosts.do("a", "create", ABC)
+    hosts.do("a", "submit", b"second history")
+
+    hosts.heal()
+    hosts.run(20.0)
+
+    assert list(hosts.replicas("g")) == ["b"]
+    hosts.do("b", "create", ABC, generation=2, state=hosts.backup("b"))
+    assert hosts.do("c", "query", b"") == [b"first"]
