@@ -10,7 +10,6 @@ python cron.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 
 import asyncio
 import signal
-import sys
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
 
@@ -19,27 +18,18 @@ import shoal
 stopping = asyncio.Event()
 
 
-async def run_jobs(node: shoal.Node) -> None:
-    async with node.lock("cron", ttl=2.0, timeout=1) as hold:  # a loss cancels the block
-        while hold.is_held and not stopping.is_set():
-            last = await node.get("runs")
-            slot, count = map(int, last.value.split()) if last else (0, 0)
-            if (now := int(time.time())) > slot:
-                claim = f"{now} {count + 1}".encode()
-                await node.put("runs", claim, if_revision=last.mod_revision if last else 0)
-                print(f"{node.name} does run {count + 1}, of second {now}", flush=True)
-            await asyncio.sleep(1 - time.time() % 1)
-
-
 async def main(name: str, address: str, *others: str) -> None:
+    async def job(_: shoal.Hold) -> None:
+        last = await node.get("runs")
+        slot, count = map(int, last.value.split()) if last else (0, 0)
+        if (now := int(time.time())) > slot:
+            claim = f"{now} {count + 1}".encode()
+            await node.put("runs", claim, if_revision=last.mod_revision if last else 0)
+            print(f"{name} does run {count + 1}, of second {now}", flush=True)
+        await asyncio.sleep(1 - time.time() % 1)
+
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while not stopping.is_set():
-            try:
-                await run_jobs(node)
-            except Exception as error:  # noqa: BLE001 - a failed job must not stop the server
-                if not isinstance(error, shoal.LockTimeout):
-                    print(f"{name} is not the leader: {error!r}", file=sys.stderr, flush=True)
-                    await asyncio.sleep(1)
+        await node.election("cron", ttl=2.0).lead().work(job, interval=0, stop=stopping)
 
 
 if __name__ == "__main__":
