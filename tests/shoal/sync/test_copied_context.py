@@ -106,6 +106,25 @@ def test_a_block_of_its_own_replaces_only_the_deadlines_of_ended_blocks(store, s
         context.run(store.get, "k")
 
 
+@pytest.mark.parametrize("seconds", [600, None])
+def test_a_block_of_its_own_can_begin_before_the_outer_one_fails(store, submit, seconds):
+    def read():
+        with timeout(seconds):
+            with timeout(600):
+                inner = copy_context()
+            begun.set()
+            assert left.wait(30)
+            return store.get("k"), inner.run(store.get, "k")
+
+    begun, left = threading.Event(), threading.Event()
+    with timeout(0):
+        job = submit(read)
+        assert begun.wait(30)
+    left.set()
+
+    assert job.result(30) == (None, None)
+
+
 def test_a_pools_next_job_does_not_get_the_deadline_of_the_last(store, submit):
     with timeout(0):
         assert isinstance(submit(store.get, "k").exception(), TimeoutError)
