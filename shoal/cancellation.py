@@ -1,4 +1,7 @@
-"""Cancels a block, and tells that cancellation from one that comes from outside."""
+"""Cancels a block, and tells that cancellation from one that comes from outside.
+
+It reads private fields of asyncio, which `tests/shoal/test_internals.py` checks on each Python.
+"""
 
 from __future__ import annotations
 

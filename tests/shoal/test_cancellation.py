@@ -1,11 +1,13 @@
 """An `Interruption` recognises its own cancellation, and never one from outside."""
 
 import asyncio
+import sys
+from contextlib import suppress
 from itertools import product
 
 import pytest
 
-from shoal.cancellation import Interruption
+from shoal.cancellation import Interruption, find_survivors
 from shoal.engine.latch import Latch
 from tests.support.cancellations import fail, handle_a_failed_group
 
@@ -263,3 +265,51 @@ def test_a_latch_interrupts_a_block_after_a_failed_group():
         return "continued"
 
     assert asyncio.run(main()) == "continued"
+
+
+async def absorbing():
+    with suppress(asyncio.CancelledError):
+        await sleeping()
+    await sleeping()
+
+
+async def cleaning_up_in_a_task():
+    try:
+        await sleeping()
+    finally:
+        await asyncio.create_task(sleeping())
+
+
+async def group_of(*works):
+    async with asyncio.TaskGroup() as tasks:
+        for work in works:
+            tasks.create_task(work)
+
+
+async def gather_all(*works):
+    await asyncio.gather(*works, return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("make", "expected"),
+    [
+        (absorbing, ["absorbing"]),
+        (cleaning_up_in_a_task, []),
+        (lambda: group_of(absorbing(), cleaning_up_in_a_task()), ["absorbing"]),
+        (lambda: gather_all(sleeping(), cleaning_up_in_a_task()), []),
+        (lambda: gather_all(absorbing(), absorbing()), ["gather_all"]),
+        (
+            lambda: asyncio.wait_for(absorbing(), 60),
+            ["absorbing" if sys.version_info < (3, 12) else "wait_for"],
+        ),
+    ],
+)
+def test_the_survivors_of_a_cancellation_are_not_cleaning_up(make, expected):
+    async def main():
+        task = asyncio.create_task(make())
+        await turns(5)
+        task.cancel()
+        await turns(5)
+        return [each.get_coro().__name__ for each in find_survivors(task)]
+
+    assert asyncio.run(main()) == expected

@@ -17,7 +17,7 @@ import pytest
 from sortedcontainers import SortedList
 
 from kvstore.state.tree import Records
-from shoal import platforms, timeouts
+from shoal import cancellation, platforms, timeouts
 from shoal.cancellation import handled_exceptions
 from shoal.coordination import signals
 from shoal.engine.loop import Loop
@@ -92,6 +92,52 @@ def test_three_private_fields_show_a_cancellation_that_has_not_arrived(run):
         assert waiting._fut_waiter._cancel_requested is True
         await asyncio.wait([new, waiting])
 
+    run(main())
+
+
+@on_both_loops
+def test_four_private_fields_show_the_tasks_that_a_task_awaits(run):
+    async def wait(children):
+        async with asyncio.TaskGroup() as group:
+            children += group, group.create_task(gather(children))
+
+    async def gather(children):
+        children.append(asyncio.create_task(forever()))
+        await asyncio.gather(children[-1])
+
+    async def main():
+        task = asyncio.create_task(wait(children := []))
+        for _ in range(3):
+            await asyncio.sleep(0)
+        group, child, grandchild = children
+
+        assert task._fut_waiter is group._on_completed_fut is not None
+        assert set(group._tasks) == {child}
+        assert list(child._fut_waiter._children) == [grandchild]
+        assert list(cancellation._awaited_tasks(task)) == [child]
+        assert list(cancellation._awaited_tasks(child)) == [grandchild]
+        task.cancel()
+        await asyncio.wait([task])
+
+    run(main())
+
+
+@on_both_loops
+def test_the_collector_shows_any_task_in_which_wait_for_runs_its_call(run):
+    async def call():
+        callers.append(asyncio.current_task())
+        await forever()
+
+    async def main():
+        task = asyncio.create_task(asyncio.wait_for(call(), 60))
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+        assert set(cancellation._timed(task)) == {callers[0]} - {task}
+        task.cancel()
+        await asyncio.wait([task])
+
+    callers = []
     run(main())
 
 
