@@ -1,5 +1,5 @@
 # Alerts for Prometheus (`rule_files`), which treat each job as one cluster. The group `shoal` is for
-# nodes and Consul agents, and `shoal-raft` for services on `RaftDriver`.
+# nodes and Consul agents, `shoal-raft` for services on `RaftDriver`, and `shoal-jobs` for both.
 groups:
   - name: shoal
     rules:
@@ -120,6 +120,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the p99 disk sync latency exceeds 0.1 s, which can delay writes"
+
+  - name: shoal-jobs
+    rules:
+      # The second window is for a job that runs, or fails, only once in several hours.
+      - alert: JobKeepsFailing
+        expr: >
+          (sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[15m])) >= 2
+            unless sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[15m])) > 0)
+          or (sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[1d])) >= 2
+            unless sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[1d])) > 0)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the job under {{ $labels.name }} keeps failing; the log has its traceback"
+
+      - alert: JobHangs
+        expr: shoal_lock_job_age_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the job under {{ $labels.name }} has been running for over 15 minutes"
 
   - name: shoal-raft
     rules:
