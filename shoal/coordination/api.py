@@ -144,7 +144,7 @@ class CoordinationAPI(KeyValueAPI):
     def election(self, name: str, *, ttl: float = 5.0) -> Election:
         """Return a leader election, which has the methods `lead`, `leader` and `observe`.
 
-        A leader must confirm its hold before each job: see "One hold for many jobs" in the manual.
+        To run jobs on the leader, use `lead().work(job)`, which confirms the hold before each.
 
         Example:
             ```python

@@ -50,6 +50,7 @@ from shoal.coordination.idle import IdleWorkers
 from shoal.coordination.isolation import Isolation
 from shoal.coordination.lease import LeasePool
 from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
+from shoal.engine.latch import Latch
 from shoal.errors import Refused
 
 #: Maximum total size in bytes of the keys and values in one page of a listing.
@@ -131,6 +132,7 @@ class Backend(ABC):
         idle_workers: The client's callers that wait for a job.
         isolation: Decides which jobs the client's workers may run together.
         metrics: The metrics of the client's recipes.
+        ended: Set when the client closes.
         bare_locks: The names of some locks whose key held no stored value at the last attempt.
     """
 
@@ -147,6 +149,7 @@ class Backend(ABC):
         self.name = name
         self.sessions = LeasePool(self, name)
         self.drain: Drain[Any] = Drain()
+        self.ended = Latch()
         self.idle_workers = IdleWorkers(self)
         self.isolation = Isolation()
         self.metrics = RecipeMetrics()
@@ -342,6 +345,7 @@ class Backend(ABC):
 
         The client calls this method when it closes.
         """
+        self.ended.set()
         self.sessions.end(reason)
         for task in self._tasks:
             task.cancel()

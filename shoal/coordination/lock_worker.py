@@ -159,7 +159,8 @@ class LockWorker(Worker[_H]):
     async def _pause(self, seconds: float) -> None:
         """Sleep until a stop at most. A cancellation would look like an interrupted job."""
         woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        wake, latches = partial(resolve, woken), (self._stopping, self._store.drain.stopping)
+        wake = partial(resolve, woken)
+        latches = self._stopping, self._store.drain.stopping, self._store.ended
         for latch in latches:
             latch.subscribe(wake)
         try:

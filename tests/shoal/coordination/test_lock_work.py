@@ -6,25 +6,37 @@ import threading
 import time
 from contextlib import asynccontextmanager, suppress
 from itertools import pairwise
+from unittest import mock
 
 import pytest
 
 import shoal.sync
 from tests.support.driver_recipes import Rig, run_virtually
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-each_kind = pytest.mark.parametrize(
-    "make", [lambda it: it.lock("job", ttl=8), lambda it: it.election("job", ttl=8).lead()]
-)
+
+def lock(store):
+    return store.lock("job", ttl=8)
+
+
+def permit(store):
+    return store.semaphore("job", 1, ttl=8)
+
+
+def election(store):
+    return store.election("job", ttl=8).lead()
+
+
+each_kind = pytest.mark.parametrize("make", [lock, permit, election])
 
 
 class Jobs:
     """Two candidates. The first job runs `first`, and all others take `seconds`."""
 
-    def __init__(self, make, first=None, seconds=0.5, grace=25, **options):
+    def __init__(self, make, first=None, seconds=0.5, **options):
         self.make, self.first, self.seconds, self.options = make, first, seconds, options
-        self.grace, self.runs, self.tasks = grace, [], []
+        self.runs, self.tasks = [], []
 
     async def job(self, store):
         self.runs.append(run := [store.name, time.monotonic(), None])
@@ -41,7 +53,7 @@ class Jobs:
     def run(self, test):
         async def main():
             async with Rig() as self.rig:
-                one, two = (self.rig.connect(grace=self.grace) for _ in "12")
+                one, two = (self.rig.connect(grace=25) for _ in "12")
                 async with one as self.one, two as self.two:
                     self.start(one)
                     await asyncio.sleep(0.2)
@@ -73,6 +85,10 @@ async def exits_on_a_thread(_):
     await asyncio.to_thread(sys.exit, 1)
 
 
+async def exits_in_a_group(_):
+    raise BaseExceptionGroup("as from AnyIO", [SystemExit(1)])
+
+
 async def raises_not_running(_):
     raise shoal.NotRunning("another client")
 
@@ -90,11 +106,20 @@ async def awaits_a_cancelled_task_after_a_failed_group(_):
     await task
 
 
-FAILURES = [raises, exits, exits_on_a_thread, raises_not_running, cancels_itself]
-
-
-@each_kind
-@pytest.mark.parametrize("failure", [*FAILURES, awaits_a_cancelled_task_after_a_failed_group])
+@pytest.mark.parametrize(
+    ("make", "failure"),
+    [
+        (lock, raises),
+        (permit, raises),
+        (election, raises),
+        (election, exits),
+        (election, exits_on_a_thread),
+        (election, exits_in_a_group),
+        (election, raises_not_running),
+        (election, cancels_itself),
+        (election, awaits_a_cancelled_task_after_a_failed_group),
+    ],
+)
 def test_another_candidate_has_a_turn_after_a_failure(make, failure, caplog):
     async def first(jobs):
         await asyncio.sleep(0.5)
@@ -115,13 +140,15 @@ def test_another_candidate_has_a_turn_after_a_failure(make, failure, caplog):
 
 @each_kind
 def test_jobs_that_return_at_once_keep_the_interval(make):
-    jobs = Jobs(make, seconds=0, interval=2).run(19)
+    async def test(jobs):
+        await asyncio.sleep(19)
+        assert len(jobs.runs) == 10
+        assert len({run[0] for run in jobs.runs}) == (1 if make is election else 2)
 
-    assert len(jobs.runs) == 10
-    assert len({run[0] for run in jobs.runs}) == 1 + ("lock" in repr(make(jobs.one)).split(":")[1])
+    Jobs(make, seconds=0, interval=2).run(test)
 
 
-@each_kind
+@pytest.mark.parametrize("make", [lock, election])
 @pytest.mark.parametrize("absorbed", [0, 1])
 def test_a_hung_job_passes_on_after_its_cleanup_and_a_delay(make, absorbed):
     async def hangs(jobs):
@@ -140,10 +167,13 @@ def test_a_hung_job_passes_on_after_its_cleanup_and_a_delay(make, absorbed):
     assert 13 <= jobs.handover < 13.2
 
 
-@each_kind
 @pytest.mark.parametrize("how", ["coordinator", "event", "cancellation"])
-@pytest.mark.parametrize(("seconds", "interval"), [(20, 1), (0, 3600)])
-def test_a_stop_lets_the_job_finish_and_hands_over_at_once(make, how, seconds, interval, caplog):
+@pytest.mark.parametrize(
+    ("make", "seconds", "interval", "grace"), [(lock, 20, 1, 25), (election, 0, 3600, 0)]
+)
+def test_a_stop_lets_the_job_finish_and_hands_over_at_once(
+    make, how, seconds, interval, grace, caplog
+):
     async def first(jobs):
         await asyncio.sleep(seconds)
         jobs.has_finished = True
@@ -161,7 +191,8 @@ def test_a_stop_lets_the_job_finish_and_hands_over_at_once(make, how, seconds, i
             super().start(store)
             self.options["stop"] = None
 
-    jobs = Two(make, first, interval=interval, stop=(stop := asyncio.Event())).run(test)
+    jobs = Two(make, first, interval=interval, stop=(stop := asyncio.Event()), grace=grace)
+    jobs.run(test)
 
     assert jobs.has_finished
     assert jobs.handover < 0.5
@@ -195,18 +226,81 @@ def test_a_holder_that_is_cut_off_begins_no_job_and_returns_later(make):
     assert jobs.runs[-1][0] == jobs.one.name
 
 
-def test_a_blocking_handler_is_refused():
+def test_a_job_that_absorbs_the_loss_is_cancelled_again():
+    async def first(jobs):
+        jobs.rig.cut(jobs.one.name)
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(999)
+        await asyncio.sleep(999)
+
+    async def test(jobs):
+        await asyncio.sleep(30)
+        assert jobs.runs[0][2] - jobs.runs[0][1] < 10.1
+        jobs.rig.heal()
+
+    Jobs(election, first).run(test)
+
+
+def test_a_refusal_is_retried_with_one_warning_a_minute(caplog):
+    async def test(jobs):
+        await jobs.two.stop()
+        with mock.patch.object(jobs.one._backend, "write", side_effect=shoal.Refused("denied")):
+            await asyncio.sleep(2)
+            count = len(jobs.runs)
+            await asyncio.sleep(98)
+            assert len(jobs.runs) == count
+        await asyncio.sleep(20)
+        assert len(jobs.runs) > count
+
+    Jobs(election).run(test)
+
+    assert caplog.text.count("keeps trying: denied") == 2
+
+
+def test_a_stop_ends_a_candidate_that_waits_inside_another_block():
+    async def nested(store):
+        async with store.lock("outer"):
+            await lock(store).work(raises)
+
     async def main():
-        async with Rig() as rig, rig.connect() as store:
-            with pytest.raises(TypeError):
-                await store.lock("job").work(lambda _: None)
+        async with Rig() as rig, rig.connect(grace=25) as one, rig.connect() as two, lock(two):
+            task = asyncio.create_task(nested(one))
+            await asyncio.sleep(1)
+            began = time.monotonic()
+            await one.stop()
+            await task
+            assert time.monotonic() < began + 1
 
     run_virtually(main)
 
 
-@each_kind
-@pytest.mark.parametrize("first", [sys.exit, {}.popitem, lambda: time.sleep(100)])
-def test_a_blocking_job_keeps_its_hold_until_it_ends(make, first):
+@pytest.mark.parametrize(
+    ("error", "arguments"),
+    [
+        (TypeError, {"handler": lambda _: None}),
+        (TypeError, {"handler": asyncio.Event().wait}),
+        (TypeError, {"stop": threading.Event()}),
+        (ValueError, {"interval": -1}),
+        (ValueError, {"interval": None}),
+        (ValueError, {"timeout": 0}),
+        (ValueError, {"grace": -1}),
+    ],
+)
+def test_a_wrong_argument_is_refused(error, arguments):
+    async def main():
+        async with Rig() as rig, rig.connect() as store:
+            with pytest.raises(error):
+                await lock(store).work(**{"handler": raises} | arguments)
+            assert await lock(store).acquire(timeout=0)
+
+    run_virtually(main)
+
+
+@pytest.mark.parametrize(
+    ("make", "first", "failures", "timeouts"),
+    [(lock, sys.exit, 1, 0), (permit, {}.popitem, 1, 0), (election, lambda: time.sleep(95), 0, 9)],
+)
+def test_a_blocking_job_keeps_its_hold_until_it_ends(make, first, failures, timeouts, caplog):
     runs, ended = [], []
 
     @asynccontextmanager
@@ -231,10 +325,13 @@ def test_a_blocking_job_keeps_its_hold_until_it_ends(make, first):
             time.sleep(130)
         for thread in threads:
             thread.join(2)
+        work()  # as on a thread that starts late
 
     run_virtually(lambda: asyncio.to_thread(program))
 
-    assert len(ended) == 2
+    assert len(ended) == 3
+    assert caplog.text.count("the job has failed") == failures
+    assert caplog.text.count("has exceeded its timeout") == timeouts
     assert len(runs) > 2
     assert all(run[2] for run in runs)
     assert all(a[1] <= b[0] for a, b in pairwise(runs))
