@@ -8,7 +8,6 @@ Runs that are due while there is no leader are skipped.
 """
 
 import asyncio
-import logging
 import signal
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
@@ -17,8 +16,6 @@ from apscheduler.schedulers.asyncio import AsyncIOScheduler
 
 import shoal
 
-LOGGER = logging.getLogger(__name__)
-
 
 async def report(name: str, token: int) -> None:
     """Run the job. A real job passes the fencing token to the resource that it changes."""
@@ -26,18 +23,18 @@ async def report(name: str, token: int) -> None:
 
 
 async def lead(node: shoal.Node, stopping: asyncio.Event) -> None:
-    """If elected within a second, run the scheduler until the stop or a lost leadership."""
-    running = asyncio.Lock()
+    """Run the scheduler whenever this process is the leader, until the stop."""
 
-    async def job() -> None:
-        with suppress(asyncio.CancelledError):  # APScheduler would log a lost leadership as a bug.
-            async with running:
-                # In an outage, the scheduler continues until it is too late for a job.
-                if await node.transact(when=[shoal.txn.holding(hold)]) and hold.is_held:
-                    await report(node.name, token)
+    async def schedule(hold: shoal.Hold) -> None:
+        token, running = hold.fencing, asyncio.Lock()
 
-    async with node.election("scheduler").lead(node.name.encode(), timeout=1) as hold:
-        token = hold.fencing  # It is 0 once the leadership is lost.
+        async def job() -> None:
+            with suppress(asyncio.CancelledError):  # APScheduler would log a loss as a bug.
+                async with running:
+                    # `work` confirms the hold only before the scheduler starts.
+                    if await node.transact(when=[shoal.txn.holding(hold)]) and hold.is_held:
+                        await report(node.name, token)
+
         scheduler = AsyncIOScheduler()
         scheduler.add_job(job, "interval", seconds=1)
         scheduler.start()
@@ -48,22 +45,16 @@ async def lead(node: shoal.Node, stopping: asyncio.Event) -> None:
         finally:
             scheduler.shutdown()  # also cancels running coroutine jobs
 
+    await node.election("scheduler").lead().work(schedule, stop=stopping)
+
 
 async def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers; it campaigns again after a lost leadership or any error."""
+    """Run one of three servers."""
     stopping, loop = asyncio.Event(), asyncio.get_running_loop()
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopping.set))
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while not stopping.is_set():
-            try:
-                await lead(node, stopping)
-            except shoal.LockTimeout:
-                pass
-            except Exception as error:
-                is_bug = not isinstance(error, shoal.ShoalError)
-                LOGGER.warning("%s is not the leader: %s", name, error, exc_info=is_bug)
-                await asyncio.sleep(1)
+        await lead(node, stopping)
 
 
 if __name__ == "__main__":

@@ -13,15 +13,15 @@ import logging
 import signal
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
-from contextlib import closing
+from functools import lru_cache
 from threading import Event
+from typing import Any
 
 from celery import Celery
 from celery.beat import Scheduler
 
 import shoal.sync
 
-LOGGER = logging.getLogger(__name__)
 app = Celery("celery_beat")
 app.conf.beat_schedule = {"every-second": {"task": "report", "schedule": 1.0}}
 
@@ -33,34 +33,29 @@ def report() -> None:
 
 
 def lead(node: shoal.sync.Node, stopping: Event) -> None:
-    """If elected within a second, send the due tasks until the stop or a lost leadership."""
+    """Send the due tasks whenever this process is the leader, until the stop."""
+
     # The scheduler runs in this process: a child process would survive `kill -9` of the leader.
-    leadership = node.election("beat").lead(node.name.encode(), timeout=1)
-    with leadership as hold, closing(Scheduler(app)) as beat:
-        print(f"{node.name} is the leader", flush=True)
-        while not stopping.is_set():
-            # In an outage, `is_held` alone stays true until it is too late for a tick.
-            if not (node.transact(when=[shoal.txn.holding(hold)]) and hold.is_held):
-                break
-            time.sleep(max(0.0, min(beat.tick(), 1.0)))
+    # Each leadership has a new one, because an old one would repeat what other leaders have sent.
+    @lru_cache(maxsize=1)
+    def scheduler(token: int) -> Any:
+        print(f"{node.name} is the leader, with fencing token {token}", flush=True)
+        return Scheduler(app)
+
+    def tick(hold: shoal.sync.Hold) -> None:
+        time.sleep(max(0.0, min(scheduler(hold.fencing).tick(), 1.0)))
+
+    node.election("beat").lead().work(tick, interval=0, stop=stopping)
 
 
 def main(name: str, address: str, *others: str) -> None:
-    """Run one of three servers; it campaigns again after a lost leadership or any error."""
+    """Run one of three servers."""
     logging.basicConfig()  # Celery logs broker errors instead of raising them
     stopping = Event()
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda *_: stopping.set())
     with shoal.sync.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while not stopping.is_set():
-            try:
-                lead(node, stopping)
-            except shoal.LockTimeout:
-                pass
-            except Exception as error:
-                is_bug = not isinstance(error, shoal.ShoalError)
-                LOGGER.warning("%s is not the leader: %s", name, error, exc_info=is_bug)
-                time.sleep(1)
+        lead(node, stopping)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,5 @@
 """The framework examples and their page in the manual, run as real processes."""
 
-import asyncio
 import json
 import os
 import re
@@ -8,9 +7,7 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
-from importlib.util import module_from_spec, spec_from_file_location
 from itertools import groupby
-from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
@@ -117,44 +114,6 @@ def test_celery_beat_runs_on_one_process_and_fails_over(start, tmp_path):
         return found
 
     kill_the_leader(processes, senders)
-
-
-@pytest.mark.parametrize(
-    ("example", "function"),
-    [("apscheduler_leader.py", "lead"), ("celery_beat.py", "lead"), ("cron.py", "run_jobs")],
-)
-def test_a_scheduler_pauses_and_campaigns_again_after_any_error(
-    example, function, tmp_path, monkeypatch, caplog, capsys
-):
-    def fail(*_):
-        if not errors:
-            handlers[0]() if handlers else names["stopping"].set()
-            raise shoal.LockTimeout("stopped")
-        raise errors.pop()
-
-    async def fail_later():
-        await asyncio.sleep(0)
-        fail()
-
-    monkeypatch.chdir(tmp_path)
-    spec = spec_from_file_location("scheduler", ROOT / "examples" / "runtime" / example)
-    spec.loader.exec_module(module := module_from_spec(spec))
-    main, names, is_async, handlers = module.main, vars(module), example != "celery_beat.py", []
-    errors = [
-        shoal.NoAnswer("an outage", sent=False),
-        shoal.NotRunning("a full disk"),
-        KeyError("a failed job"),
-    ]
-    sleep = AsyncMock() if is_async else Mock()
-    names["asyncio" if is_async else "time"] = Mock(wraps=asyncio, sleep=sleep)
-    names[function] = (lambda *_: fail_later()) if is_async else fail
-    names["signal"] = Mock(signal=lambda _, handler: handlers.append(handler))
-    monkeypatch.setattr("logging.basicConfig", Mock())
-
-    asyncio.run(main("n1", "127.0.0.1:0")) if is_async else main("n1", "127.0.0.1:0")
-
-    assert sleep.call_count == 3
-    assert "a failed job" in caplog.text + capsys.readouterr().err
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -21,39 +21,44 @@ from tests.support.driver_recipes import Rig, run_virtually
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
-def flask(lead, store, stopping, job):
-    lead.__globals__.update(store=store, job=job)
-    lead(stopping)
+def flask(schedule, store, job):
+    schedule.__globals__.update(store=store, job=job)
+    schedule()
 
 
-def celery(lead, store, stopping, job):
-    beat = SimpleNamespace(tick=lambda: job() or 1.0, close=lambda: None)
+def celery(lead, store, job):
+    beat = SimpleNamespace(tick=lambda: job() or 1.0)
     lead.__globals__["Scheduler"] = lambda _: beat
-    lead(store, stopping)
+    lead(store, threading.Event())
 
 
-def fastapi(lead, store, stopping, job):
-    async def sleep(seconds):
-        if seconds < 1:  # not the pause after an error
-            job()
-        await asyncio.sleep(seconds)
-
-    lead.__globals__["asyncio"] = SimpleNamespace(sleep=sleep)
-    store.call(lead, store._service, stopping)
-
-
-def apscheduler(lead, store, _, job):
+def apscheduler(lead, store, job):
     lead.__globals__["report"] = lambda *_: asyncio.sleep(0, job())
     store.call(lead, store._service, asyncio.Event())
 
 
-def recipe(_, store, stopping, job):
-    [loop] = [each for each in blocks("how-to/recipes.md", "python") if ".lead(" in each]
-    loop = loop.replace("stopping = asyncio.Event()\n", "")
-    loop = loop.replace("stopping.set()", "await asyncio.sleep(0.5)")
-    names = {"asyncio": asyncio, "logging": logging, "shoal": shoal, "print": lambda *_: job()}
-    exec("async def lead(store, stopping):\n" + indent(loop, "    "), names)
-    store.call(names["lead"], store._service, stopping)
+def recipe(_, store, job):
+    [code] = [each for each in blocks("how-to/recipes.md", "python") if ".lead(" in each]
+    code = code.replace("stopping.set()", "pass").replace("interval=10", "interval=1")
+    names = {"asyncio": asyncio, "print": lambda *_: job()}
+    exec("async def lead(store):\n" + indent(code, "    "), names)
+    store.call(names["lead"], store._service)
+
+
+@contextmanager
+def leading(service, lead):
+    """Run `lead(store)` on a thread, and check that exactly the coordinator's stop ends it."""
+
+    def leader():
+        with suppress(shoal.NotRunning):  # from `call`
+            lead(store)
+
+    with shoal.sync.DriverCoordinator(service) as store:
+        (thread := threading.Thread(target=leader, daemon=True)).start()
+        yield store
+        assert thread.is_alive()
+    thread.join(5)
+    assert not thread.is_alive()
 
 
 def load(run, example, function):
@@ -71,7 +76,6 @@ def load(run, example, function):
         (flask, "flask_raft", "schedule", False),
         (flask, "flask_raft", "schedule", True),
         (celery, "celery_beat", "lead", False),
-        (fastapi, "fastapi_raft", "run_background", False),
         (apscheduler, "apscheduler_leader", "lead", False),
         (recipe, None, None, False),
     ],
@@ -86,23 +90,15 @@ def test_a_leader_that_is_cut_off_begins_no_job(run, example, function, heals, c
 
     def program():
         def job(hold=None):
-            holds.append(hold)
+            holds.append(hold and hold.fencing)
             if len(holds) == 2:
                 rig.cut(store.name)
                 if heals:  # just after the deadline, while the store still confirms the hold
                     hold.wait_lost()
                     rig.heal()
 
-        def leader():
-            with suppress(shoal.ShoalError):
-                run(lead, store, stopping, job)
-
-        stopping = threading.Event()
-        with shoal.sync.DriverCoordinator(serve()) as store:
-            (thread := threading.Thread(target=leader)).start()
+        with leading(serve(), lambda it: run(lead, it, job)) as store:
             time.sleep(40 if heals else 10)
-            stopping.set()
-        thread.join()
 
     run_virtually(lambda: asyncio.to_thread(program))
 
@@ -172,54 +168,44 @@ def in_the_background(loop):
     assert not thread.is_alive()
 
 
-each_toolkit_loop = pytest.mark.parametrize(
-    ("run", "example", "function"),
-    [
-        (recipe, None, None),
-        (flask, "flask_raft", "schedule"),
-        (fastapi, "fastapi_raft", "run_background"),
-    ],
-)
-
-
-@each_toolkit_loop
-def test_a_leader_logs_a_failed_job_and_pauses(run, example, function, caplog):
-    lead, jobs = load(run, example, function), []
+def test_celery_gets_a_new_scheduler_for_each_leadership():
+    lead, rig, ticks = load(celery, "celery_beat", "lead"), Rig(), []
 
     @asynccontextmanager
     async def serve():
-        async with Rig() as rig, rig.connect(grace=0) as store:
+        async with rig, rig.connect(grace=5) as store:
             yield store
 
-    def job(*_):
-        jobs.append(time.monotonic())
-        raise KeyError("a bug")
+    class Scheduler:
+        def __init__(self, _):
+            pass
+
+        def tick(self):
+            ticks.append(self)
+            assert len(ticks) != 3
+            return 1.0
 
     def program():
-        with (
-            shoal.sync.DriverCoordinator(serve()) as store,
-            in_the_background(lambda stopping: run(lead, store, stopping, job)),
-        ):
+        with leading(serve(), lambda store: lead(store, threading.Event())):
             time.sleep(10)
 
+    lead.__globals__["Scheduler"] = Scheduler
     run_virtually(lambda: asyncio.to_thread(program))
 
-    assert 3 <= len(jobs) <= 11
-    assert caplog.text.count("KeyError: 'a bug'") == len(jobs)
+    assert (len(set(ticks[:3])), len(set(ticks))) == (1, 2)
 
 
-@each_toolkit_loop
+@pytest.mark.parametrize(
+    ("run", "example", "function"), [(recipe, None, None), (flask, "flask_raft", "schedule")]
+)
 def test_a_leader_waits_for_its_removed_server_to_rejoin(run, example, function, caplog):
     lead, cluster, jobs = load(run, example, function), Discovered(), []
 
     def program():
-        with (
-            shoal.sync.DriverCoordinator(cluster.serve_d()) as store,
-            in_the_background(lambda it: run(lead, store, it, lambda *_: jobs.append(None))),
-        ):
+        with leading(cluster.serve_d(), lambda it: run(lead, it, lambda *_: jobs.append(None))):
             time.sleep(10)
             errors = [arg for it in caplog.records for arg in it.args or ()]
-            assert 3 <= sum(isinstance(each, shoal.NotRunning) for each in errors) <= 11
+            assert sum(isinstance(each, shoal.NotRunning) for each in errors) == 1
             cluster.is_d_cut_off = False
             time.sleep(60)
 
