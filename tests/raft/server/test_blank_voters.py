@@ -63,6 +63,16 @@ def test_a_later_vote_removes_the_mark_only_if_the_candidate_has_no_leaders_entr
     assert answer(sent(persist_all(voter, 9.0))) == (4, True, mark)
 
 
+def test_a_stored_first_vote_still_counts_in_a_later_term():
+    voter = doubting(machine("a", term=2, vote="c"))
+    voter.receive(RequestVote("a", "b", 3, 9, 2), 5.0)
+    persist_all(voter, 5.0)
+
+    voter.receive(RequestPreVote("a", "c", 4, 9, 3), 9.0)
+
+    assert answer(sent(persist_all(voter, 9.0))) == (4, True, Refusal.NONE)
+
+
 @pytest.mark.parametrize(
     ("names", "absent"), [("abc", "c"), ("abc", "bc"), ("abcde", "e"), ("abcde", "cde")]
 )
