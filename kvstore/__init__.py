@@ -93,9 +93,9 @@ from kvstore.commands import (
     Txn,
     Unknown,
     Unlock,
-    seconds,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, seconds
 from kvstore.entry import Entry
 from kvstore.errors import (
     CompactedRevision,
@@ -222,6 +222,7 @@ __all__ = [
     "Lock",
     "LockOk",
     "Malformed",
+    "Milliseconds",
     "NoSession",
     "Noop",
     "NotFound",

@@ -1,12 +1,12 @@
 """The store's commands, as plain values that can be written to a replicated log.
 
 A command describes only the operation; its log index, timestamp and actor (the caller's token) are
-separate arguments of `Store.apply`. The constructors validate nothing, because a command that is
-decoded from a log may be invalid. The store refuses a field that has the wrong type, is out of
-range or is too large, with the same result on every replica. An unused field, such as a field in a
-transaction branch that does not run, may not be checked. A command that is passed to `Store.apply`
-without `index` does not come from a log, so the store raises `TypeError` instead of returning a
-refusal for a wrong type.
+separate arguments of `Store.apply`. The constructors check only that a `ttl` or `lock_delay` has a
+unit, because a command that is decoded from a log may be invalid. The store refuses a field that
+has the wrong type, is out of range or is too large, with the same result on every replica. An
+unused field, such as a field in a transaction branch that does not run, may not be checked. A
+command that is passed to `Store.apply` without `index` does not come from a log, so the store
+raises `TypeError` instead of returning a refusal for a wrong type.
 
 Treat commands as immutable, and never assign to their fields. The most frequently used command
 classes are not frozen, because a frozen class takes three times as long to construct.
@@ -38,6 +38,7 @@ import attrs
 
 from kvstore.acl.rules import Policy, Role, Token
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, check_unit
 from kvstore.plain import Plain
 
 if TYPE_CHECKING:
@@ -65,14 +66,7 @@ If the command creates the key, `KEEP` means an empty value, flags of 0, no owne
 """
 
 
-def seconds(duration: float) -> int:
-    """Convert seconds to milliseconds, the unit of every `ttl` and `lock_delay` in a command.
-
-    >>> Put("cache", b"x", ttl=seconds(1.5)).ttl
-    1500
-    """
-    return round(duration * 1000.0)
-
+_LOCK_DELAY: Final = Milliseconds(15_000)
 
 OnEnd: TypeAlias = Literal["release", "delete"]
 SequenceMode: TypeAlias = Literal["counter", "revision"]
@@ -81,7 +75,7 @@ Operator: TypeAlias = Literal["=", "!=", "<", "<=", ">", ">="]
 SortTarget: TypeAlias = Literal["key", "version", "create", "mod", "value"]
 
 
-@attrs.define(eq=False, repr=False)
+@attrs.define(eq=False, repr=False, init=False)
 class Put(Returns["results.PutOk"]):
     """Create a key or replace its value.
 
@@ -97,12 +91,15 @@ class Put(Returns["results.PutOk"]):
         if_version: Write only if the key has this `version`; 0 requires the key to be absent.
         owner: The session that owns the key; the key is deleted when that session ends. None means
             no owner, and `KEEP` leaves the owner unchanged.
-        ttl: Milliseconds after which the key is deleted unless a write or `Touch` restarts the TTL.
-            None means no TTL; `KEEP` restarts the key's current TTL, if the key has one.
+        ttl: The time, such as `seconds(60)`, after which the key is deleted unless a write or
+            `Touch` restarts it. None means no TTL; `KEEP` restarts the key's current TTL, if any.
         keep_value: Whether to update only the metadata and leave the value unchanged. If true, the
             command is refused when the key is absent.
         force: Whether to create a new revision even if the write changes nothing.
         want_previous: Whether the result includes the key's entry from before the write.
+
+    Raises:
+        TypeError: `ttl` is a plain number other than 0.
 
     Result: `PutOk`. Refusals: `CasMismatch`, `VersionMismatch`, `NoSession`, `NotFound`,
     `TooLarge`, `QuotaExceeded`, `Denied`, `Malformed`.
@@ -114,10 +111,37 @@ class Put(Returns["results.PutOk"]):
     cas: int | None = None
     if_version: int | None = None
     owner: str | Keep | None = KEEP
-    ttl: int | Keep | None = KEEP
+    ttl: Milliseconds | Keep | None = KEEP
     keep_value: bool = False
     force: bool = False
     want_previous: bool = False
+
+    # Written out, because a validator or `__attrs_post_init__` would cost every `Put` a call.
+    def __init__(
+        self,
+        key: str,
+        value: bytes = b"",
+        flags: int | Keep = 0,
+        cas: int | None = None,
+        if_version: int | None = None,
+        owner: str | Keep | None = KEEP,
+        ttl: Milliseconds | Keep | None = KEEP,
+        keep_value: bool = False,
+        force: bool = False,
+        want_previous: bool = False,
+    ) -> None:
+        if ttl is not KEEP and ttl is not None and type(ttl) is not Milliseconds:
+            check_unit("Put.ttl", ttl)
+        self.key = key
+        self.value = value
+        self.flags = flags
+        self.cas = cas
+        self.if_version = if_version
+        self.owner = owner
+        self.ttl = ttl
+        self.keep_value = keep_value
+        self.force = force
+        self.want_previous = want_previous
 
 
 @attrs.define(eq=False, repr=False)
@@ -129,8 +153,8 @@ class Create(Returns["results.PutOk"]):
         value: The value.
         flags: Opaque number, 0 to 2**64 - 1.
         owner: The session that owns the key, or None. The key is deleted when that session ends.
-        ttl: Milliseconds after which the key is deleted unless a write or `Touch` restarts the TTL.
-            None means no TTL.
+        ttl: The time, such as `seconds(60)`, after which the key is deleted unless a write or
+            `Touch` restarts it. None means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of a counter that belongs to the key's directory (the part of
             the key up to its last `Config.separator`). A `DeleteRange` that covers and empties a
@@ -138,6 +162,9 @@ class Create(Returns["results.PutOk"]):
             counter starts above all numbers that removed counters issued, so no number is reused.
             "revision" appends the command's revision, zero-padded to 20 digits.
         width: Minimum number of digits of the counter, which is zero-padded; 1 to 20.
+
+    Raises:
+        TypeError: `ttl` is a plain number other than 0.
 
     Result: `PutOk` with the full key that was created. Refusals: `Exists`, `NoSession`, `TooLarge`,
     `QuotaExceeded`, `Denied`, `Malformed`.
@@ -147,9 +174,12 @@ class Create(Returns["results.PutOk"]):
     value: bytes = b""
     flags: int = 0
     owner: str | None = None
-    ttl: int | None = None
+    ttl: Milliseconds | None = None
     sequence: SequenceMode | None = None
     width: int = 10
+
+    def __attrs_post_init__(self) -> None:
+        check_unit("Create.ttl", self.ttl)
 
 
 @attrs.define(eq=False, repr=False)
@@ -444,27 +474,34 @@ class SessionOpen(Returns["results.SessionOk"]):
     Attributes:
         id: The session ID. If None, the ID is the command's log index, formatted as 16 hexadecimal
             digits.
-        ttl: Milliseconds of logical time after which the session expires unless it is renewed; None
-            for no expiry. The store multiplies this time by `Config.session_grace` (1 by default).
+        ttl: The time, such as `seconds(10)`, after which the session expires unless it is renewed;
+            None for no expiry. The store multiplies it by `Config.session_grace` (1 by default).
         on_end: The action to take on the session's locked keys when the session ends: "release" or
             "delete". Keys that the session owns are always deleted.
-        lock_delay: Milliseconds for which the session's locks cannot be acquired after the session
-            ends. The value is capped at `Config.lock_delay_max`.
+        lock_delay: The time for which the session's locks cannot be acquired after the session
+            ends; 15 seconds by default. It is capped at `Config.lock_delay_max`.
         bindings: Names of resources that the session depends on, such as "node:web-1". An
             `Invalidate` command that lists any of these names ends the session.
         name: A human-readable name.
         meta: Application-defined metadata, as (name, value) pairs of strings.
 
+    Raises:
+        TypeError: `ttl` or `lock_delay` is a plain number other than 0.
+
     Result: `SessionOk`. Refusals: `SessionExists`, `BadTtl`, `TooLarge`, `Denied`, `Malformed`.
     """
 
     id: str | None = None
-    ttl: int | None = None
+    ttl: Milliseconds | None = None
     on_end: OnEnd = "release"
-    lock_delay: int = 15_000
+    lock_delay: Milliseconds | Literal[0] = _LOCK_DELAY
     bindings: tuple[str, ...] = ()
     name: str = ""
     meta: tuple[tuple[str, str], ...] = ()
+
+    def __attrs_post_init__(self) -> None:
+        check_unit("SessionOpen.ttl", self.ttl)
+        check_unit("SessionOpen.lock_delay", self.lock_delay)
 
 
 @attrs.frozen(eq=False, repr=False)

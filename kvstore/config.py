@@ -13,6 +13,7 @@ from typing import Final
 import attrs
 
 from kvstore.acl.access import AclMode
+from kvstore.durations import Milliseconds, seconds, with_unit, without_unit
 
 FEATURE_LEVEL: Final = 4
 """The highest `feature_level` that this release supports; `Configure` refuses a higher level.
@@ -110,13 +111,13 @@ class Config:
     value_size_max: int = 512 * 1024
     operations_max: int = 128
     depth_max: int = 8
-    session_ttl_min: int = 1_000
-    session_ttl_max: int = 86_400_000
+    session_ttl_min: Milliseconds = attrs.field(default=seconds(1), converter=with_unit)
+    session_ttl_max: Milliseconds = attrs.field(default=seconds(86_400), converter=with_unit)
     session_grace: int = 1
     session_keys_max: int = 5_000
-    lock_delay_max: int = 60_000
+    lock_delay_max: Milliseconds = attrs.field(default=seconds(60), converter=with_unit)
     history_changes: int | None = 10_000
-    history_age: int | None = None
+    history_age: Milliseconds | None = attrs.field(default=None, converter=with_unit)
     separator: str = "/"
     acl: AclMode = AclMode.OFF
     list_needs_right: bool = False
@@ -150,6 +151,7 @@ class Config:
             raise ValueError("history_bytes and soft_quotas need feature_level 3")
 
 
+_DURATIONS: Final = ("session_ttl_min", "session_ttl_max", "lock_delay_max", "history_age")
 _RANGES: Final = {
     "key_size_max": (1, KEY_SIZE_LIMIT),
     "value_size_max": (0, 2**30),
@@ -174,6 +176,8 @@ _LEVEL_1: Final = {
 
 
 def _check(name: str, value: object, low: int, high: int) -> None:
+    if name in _DURATIONS:
+        value = without_unit(value)
     if type(value) is not int:
         raise TypeError(f"{name} must be a whole number, not {type(value).__name__}")
     if not low <= value <= high:

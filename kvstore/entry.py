@@ -10,7 +10,10 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.durations import Milliseconds
+
 # The less common fields of an entry: (lock_count, lock_session, lock_revision, owner, ttl).
+# The TTL is a plain `int`, because the garbage collector tracks instances of a subclass.
 LockAndTtl: TypeAlias = tuple[int, str, int, str, int | None]
 
 # The stored form of an entry: (key, value, flags, create_revision, mod_revision, version,
@@ -86,7 +89,7 @@ class Entry(NamedTuple):
     lock_session: str = ""
     lock_revision: int = 0
     owner: str = ""
-    ttl: int | None = None
+    ttl: Milliseconds | None = None
     expires: int | None = None
 
 
@@ -99,7 +102,10 @@ def make_entry(record: Record, expires: int | None = None) -> Entry:
     lock_and_ttl = record[LOCK_AND_TTL]
     if lock_and_ttl is None:
         return new_tuple(Entry, record[:LOCK_AND_TTL] + BARE)
-    return new_tuple(Entry, (*record[:LOCK_AND_TTL], *lock_and_ttl, expires))
+    count, holder, since, owner, ttl = lock_and_ttl
+    if ttl is not None:
+        ttl = Milliseconds(ttl)
+    return new_tuple(Entry, record[:LOCK_AND_TTL] + (count, holder, since, owner, ttl, expires))  # noqa: RUF005 (faster)
 
 
 def make_lock_and_ttl(

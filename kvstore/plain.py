@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from attrs import Attribute
 
+from kvstore.durations import Milliseconds
+
 
 class Plain:
     """Base class for attrs classes that are defined with `eq=False, repr=False`.
@@ -39,5 +41,11 @@ class Plain:
 
     def __repr__(self) -> str:
         names = [field.name for field in self.__attrs_attrs__]
-        shown = [f"{name}={value!r}" for name, value in zip(names, self._values(), strict=True)]
+        values = map(_source, self._values())
+        shown = [f"{name}={value}" for name, value in zip(names, values, strict=True)]
         return f"{self.__class__.__qualname__}({', '.join(shown)})"
+
+
+def _source(value: object) -> str:
+    """Return the text of `value` that a constructor accepts."""
+    return f"Milliseconds({value})" if type(value) is Milliseconds else repr(value)

@@ -13,6 +13,7 @@ from typing import ClassVar, Final
 import attrs
 
 from kvstore.config import FEATURE_LEVEL
+from kvstore.durations import Milliseconds, with_unit
 from kvstore.entry import Entry
 from kvstore.plain import Plain
 
@@ -209,9 +210,9 @@ class BadTtl(Refusal):
     """
 
     code = "bad_ttl"
-    ttl: int
-    minimum: int
-    maximum: int
+    ttl: Milliseconds = attrs.field(converter=with_unit)
+    minimum: Milliseconds = attrs.field(converter=with_unit)
+    maximum: Milliseconds = attrs.field(converter=with_unit)
 
     def __str__(self) -> str:
         return f"a ttl of {self.ttl} ms is not within {self.minimum} to {self.maximum} ms"

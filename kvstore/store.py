@@ -32,7 +32,7 @@ from kvstore.applying.mistakes import (
     check_text,
     check_types,
     index_error,
-    time_error,
+    plain_time,
 )
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
 from kvstore.change import CHANGED_KEY, Change, Event, make_event
@@ -232,7 +232,7 @@ class Store(NoShallowCopy):
             raise _answer_max_error(answer_max)
         if now is not None:
             if type(now) is not int or not 0 <= now <= TIME_MAX:
-                raise time_error(now)
+                now = plain_time(now)
             if self._first_time is not None:
                 if own is not None:
                     check_types(command)

@@ -18,6 +18,7 @@ from urllib.request import urlopen
 
 import shoal
 from kvstore import Compact, DeleteRange, Put, SessionClose, SessionOpen, SnapshotWriter
+from kvstore.durations import Milliseconds
 from kvstore.steps import slices
 from shoal.node.admin.backup_file import FORMAT, Header
 from shoal.node.recovery import restore
@@ -39,7 +40,7 @@ def snapshot(keys, ttl=0, **options):
     replica = Replica()
     store, replica.index = replica.store, 10
     store.apply(SessionOpen("owner", lock_delay=0), now=0)
-    store.apply(Put("old/", b"x", ttl=ttl or None, **options), now=0)
+    store.apply(Put("old/", b"x", ttl=Milliseconds(ttl) or None, **options), now=0)
     store.apply(Compact(store.revision))
     view = store.view()
 

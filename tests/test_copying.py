@@ -37,7 +37,11 @@ def put(key):
 
 def store():
     def use(store, key):
-        return store.apply(kv.Put(key, b"1", ttl=5), now=1).result, store.range(""), store.digest()
+        return (
+            store.apply(kv.Put(key, b"1", ttl=kv.Milliseconds(5)), now=1).result,
+            store.range(""),
+            store.digest(),
+        )
 
     return (kv.Store(),), use
 

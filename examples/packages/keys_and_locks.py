@@ -28,8 +28,10 @@ if __name__ == "__main__":
     apply("change it if unchanged", kv.Put("web/port", b"81", cas=revision), now=1_000)
     apply("try that again", kv.Put("web/port", b"82", cas=revision), now=1_000)
 
-    apply("open session a for 10 s", kv.SessionOpen("a", ttl=10_000, lock_delay=0), now=2_000)
-    apply("open session b for 60 s", kv.SessionOpen("b", ttl=60_000), now=2_000)
+    apply(
+        "open session a for 10 s", kv.SessionOpen("a", ttl=kv.seconds(10), lock_delay=0), now=2_000
+    )
+    apply("open session b for 60 s", kv.SessionOpen("b", ttl=kv.seconds(60)), now=2_000)
     apply("a takes the lock", kv.Lock("job", "a"), now=2_000)
     apply("b takes the lock", kv.Lock("job", "b"), now=3_000)
     apply("let 10 s pass", kv.Tick(), now=13_000)

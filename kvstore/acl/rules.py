@@ -16,6 +16,8 @@ from unicodedata import ucd_3_2_0
 
 from attrs import Attribute, converters, field, frozen
 
+from kvstore.durations import without_unit
+
 #: The maximum sizes of a label, of a name or ID, and of a description, in UTF-8 bytes.
 LABEL_SIZE_MAX: Final = 4096
 NAME_SIZE_MAX: Final = 256
@@ -269,7 +271,7 @@ class Token:
     roles: tuple[str, ...] = field(default=(), validator=_check_links)
     rules: tuple[Rule, ...] = field(default=(), validator=_check_rules)
     management: bool = False
-    expires: int | None = None
+    expires: int | None = field(default=None, converter=without_unit)
     description: str = field(default="", validator=_check_description)
 
     def __attrs_post_init__(self) -> None:

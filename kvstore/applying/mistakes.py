@@ -18,13 +18,16 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 import attrs
 
 from kvstore.commands import Keep
-from kvstore.config import INTEGER_MAX, Config
+from kvstore.config import INTEGER_MAX, TIME_MAX, Config
+from kvstore.durations import Milliseconds, without_unit
 from kvstore.errors import StaleIndex, name_beside
 from kvstore.refusals import Malformed, TxnFailed
 
 #: Refusals that a value of the wrong type can cause.
 SUSPECT: Final = frozenset({Malformed, TxnFailed})
 
+#: The fields that hold milliseconds. The constructors check the unit of those that need one.
+_TIMES: Final = frozenset({"ttl", "lock_delay", "until"})
 _NAMES: Final = {NoneType: "None", Keep: "KEEP"}
 # The advice to append to an error message, by actual type and expected type.
 _ADVICE: Final[Mapping[tuple[type, type], str]] = {
@@ -39,12 +42,14 @@ def check_types(command: object) -> None:
     kind: type[Any] = type(command)
     for name, hint in _hints(kind).items():  # type: ignore[arg-type]  # classes can be hashed
         value, types = getattr(command, name), _types(hint)
+        if name in _TIMES and type(without_unit(value)) is int:
+            continue
         if type(value) not in types:
             wanted = " or ".join(_NAMES.get(each, each.__name__) for each in types)
             found = _NAMES.get(type(value)) or name_beside(type(value), types)
             advice = "".join(_ADVICE.get((type(value), each), "") for each in types)
-            if name in ("ttl", "lock_delay"):
-                advice = ": pass milliseconds, such as kvstore.seconds(30)"
+            if Milliseconds in types:
+                advice = ": pass a duration, such as kvstore.seconds(30)"
             raise TypeError(f"{kind.__name__}.{name} must be {wanted}, not {found}{advice}")
         for item in value if type(value) is tuple else ():
             if not _fits(item, get_args(hint)[0]):
@@ -80,6 +85,14 @@ def index_error(index: object, applied_index: int) -> Exception:
     return StaleIndex(index, applied_index)
 
 
+def plain_time(now: object) -> int:
+    """Return the timestamp `now` as a plain integer, or raise if it is invalid."""
+    stamp = without_unit(now)
+    if type(stamp) is not int or not 0 <= stamp <= TIME_MAX:
+        raise time_error(stamp)
+    return stamp
+
+
 def time_error(now: object) -> Exception:
     """Return the exception for an invalid `now` timestamp."""
     if type(now) is not int:
@@ -98,7 +111,7 @@ def _types(hint: Any) -> list[type]:
     if origin is tuple:
         return [tuple]
     if origin is Literal:
-        return [str]
+        return [str] if type(get_args(hint)[0]) is str else []  # the 0 of `lock_delay`
     return [kind for part in get_args(hint) for kind in _types(part)] or [hint]
 
 

@@ -26,11 +26,13 @@ from kvstore.applying.fields import (
     switch_fault,
     text_fault,
     texts_fault,
+    time_fault,
     value_fault,
 )
 from kvstore.change import Cause
 from kvstore.commands import KEEP, Create, Delete, DeleteRange, Keep, Lock, Put, Touch, Unlock
 from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, UNSIGNED_MAX
+from kvstore.durations import Milliseconds
 from kvstore.entry import (
     FLAGS,
     LOCK_AND_TTL,
@@ -340,7 +342,9 @@ def _rebound(
             return NoSession(owner)
     if ttl is KEEP:
         ttl = old_ttl
-    elif ttl is not None and (refusal := number_fault("ttl", ttl, 1)) is not None:
+    elif type(ttl) is Milliseconds and 0 < ttl <= INTEGER_MAX:
+        return count, holder, since, owner, int(ttl)
+    elif ttl is not None and (refusal := time_fault("ttl", ttl, 1)) is not None:
         return refusal
     return make_lock_and_ttl(count, holder, since, owner, ttl)
 

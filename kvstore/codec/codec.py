@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
-from kvstore.applying.mistakes import check_actor, check_types, time_error
+from kvstore.applying.mistakes import check_actor, check_types, plain_time
 from kvstore.codec.command_forms import COMMAND_FORMS, COMMANDS
 from kvstore.codec.packing import number_or_type, pack, unpack, unpack_head
 from kvstore.codec.result_forms import RESULT_FORMS, RESULTS
@@ -69,7 +69,7 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
     if found is None:
         raise TypeError(f"cannot encode {type(command).__name__} as a command")
     if now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX):
-        raise time_error(now)
+        now = plain_time(now)
     if actor is not None:
         check_actor(actor)
     kind, form = found

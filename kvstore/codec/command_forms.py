@@ -7,6 +7,7 @@ A new command or field declares its feature level with `since=`; see `levels`.
 
 from __future__ import annotations
 
+from types import NoneType
 from typing import Any, Final
 
 from kvstore import commands
@@ -19,9 +20,12 @@ from kvstore.codec.wire import (
     INTEGER_OR_NONE,
     TEXT,
     TEXT_OR_NONE,
+    TIME,
+    TIME_OR_NONE,
     Field,
     Form,
     by_class,
+    duration_field,
     fields,
     form_field,
     form_list,
@@ -32,6 +36,7 @@ from kvstore.codec.wire import (
 )
 from kvstore.commands import KEEP, Keep, Operation
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.errors import DecodeError
 
 # `KEEP` is encoded as an empty array. This is unambiguous, because no other value of these fields
@@ -46,6 +51,14 @@ def _read_keep(value: tuple[object, ...], _: int) -> Keep:
     if value:
         raise DecodeError("bad-field", "expected a scalar or KEEP, not a non-empty array")
     return KEEP
+
+
+def _write_ttl(value: int | Keep, _: int) -> int | tuple[()]:
+    return () if isinstance(value, Keep) else value
+
+
+def _read_ttl(value: int | tuple[object, ...], depth: int) -> Milliseconds | Keep:
+    return Milliseconds(value) if isinstance(value, int) else _read_keep(value, depth)
 
 
 def _keep(name: str, types: tuple[type, ...], default: object) -> Field:
@@ -105,6 +118,15 @@ def _range_fields(range_: commands.Range) -> tuple[object, ...]:
 
 _KEY: Final = Field("key", TEXT)
 _VALUE: Final = Field("value", BYTES, b"")
+_TTL_OR_KEEP: Final = Field(
+    "ttl",
+    (*TIME_OR_NONE, Keep),
+    KEEP,
+    _write_ttl,
+    _read_ttl,
+    (*INTEGER_OR_NONE, tuple),
+    plain=(Milliseconds, NoneType),
+)
 _WANT_PREVIOUS: Final = Field("want_previous", BOOL, False)
 _SELECTION: Final = fields(TEXT_OR_NONE, "prefix", "start", "end", default=None)
 
@@ -138,7 +160,7 @@ OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
             _keep("flags", INTEGER, 0),
             *_integers("cas", "if_version"),
             _keep("owner", TEXT_OR_NONE, KEEP),
-            _keep("ttl", INTEGER_OR_NONE, KEEP),
+            _TTL_OR_KEEP,
             *fields(BOOL, "keep_value", "force", "want_previous", default=False),
         ],
         often=(2, 4, 7),
@@ -151,7 +173,7 @@ OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
             _VALUE,
             Field("flags", INTEGER, 0),
             Field("owner", TEXT_OR_NONE, None),
-            *_integers("ttl"),
+            duration_field("ttl", TIME_OR_NONE, None),
             Field("sequence", TEXT_OR_NONE, None),
             Field("width", INTEGER, 10),
         ],
@@ -210,9 +232,9 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
         commands.SessionOpen,
         [
             Field("id", TEXT_OR_NONE, None),
-            *_integers("ttl"),
+            duration_field("ttl", TIME_OR_NONE, None),
             Field("on_end", TEXT, "release"),
-            Field("lock_delay", INTEGER, 15_000),
+            duration_field("lock_delay", TIME, Milliseconds(15_000)),
             text_list("bindings", ()),
             Field("name", TEXT, ""),
             pair_list("meta", (str, str)),
@@ -241,7 +263,7 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
             *fields(TEXT, "prefix", "claims", "session"),
             Field("value", BYTES, b""),
             Field("scheduled", TEXT_OR_NONE, None),
-            Field("until", INTEGER, 0),
+            Field("until", TIME, 0),
         ],
         since=4,
     ),

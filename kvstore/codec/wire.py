@@ -19,6 +19,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 import attrs
 
 from kvstore.codec.packing import pack_list, pack_short_list, unpack_list, unpack_short_list
+from kvstore.durations import Milliseconds
 from kvstore.errors import DecodeError, name_beside
 
 Value = TypeVar("Value")
@@ -35,6 +36,8 @@ INTEGER: Final = (int,)
 BOOL: Final = (bool,)
 TEXT_OR_NONE: Final = (str, NoneType)
 INTEGER_OR_NONE: Final = (int, NoneType)
+TIME: Final = (int, Milliseconds)
+TIME_OR_NONE: Final = (*TIME, NoneType)
 
 #: The sentinel default of a required field.
 REQUIRED: Final = object()
@@ -252,6 +255,15 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
 
 def fields(types: tuple[type, ...], *names: str, default: object = REQUIRED) -> list[Field]:
     return [Field(name, types, default) for name in names]
+
+
+def duration_field(name: str, types: tuple[type, ...], default: object = REQUIRED) -> Field:
+    """Return a `Field` that is encoded as an integer, and decoded as `Milliseconds`."""
+    return Field(name, types, default, read=_read_duration)
+
+
+def _read_duration(value: int, _: int) -> Milliseconds:
+    return Milliseconds(value)
 
 
 def list_field(name: str, write: Writer, read: Reader, default: object = REQUIRED) -> Field:

@@ -62,6 +62,7 @@ from kvstore.acl.access import AclMode
 from kvstore.acl.rules import GLOBAL_MANAGEMENT
 from kvstore.change import NO_LINK, Change
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, without_unit
 from kvstore.entry import DIRECTORY, MOD_REVISION, SEQUENCE
 from kvstore.errors import CompactedRevision, FutureRevision
 from kvstore.keys import HIDDEN
@@ -380,7 +381,7 @@ class View:
     def _session_rows(self) -> Iterator[Any]:
         deadlines = self._tables["session_deadlines"]
         for id_, session in self._tables["sessions"]:
-            yield (*attrs.astuple(session, recurse=False), deadlines.get(id_))
+            yield (*map(without_unit, attrs.astuple(session, recurse=False)), deadlines.get(id_))
 
     def _changes(self, since: int | None) -> Iterator[list[Any]]:
         history = self._tree.history
@@ -418,8 +419,10 @@ def config_scalars(config: Config) -> dict[str, Scalar]:
     for name, value in attrs.asdict(config).items():
         if name in _LATER_FIELDS and value == _LATER_FIELDS[name]:
             continue
-        # Enumerations are written as numbers.
-        scalars[f"config.{name}"] = int(value) if isinstance(value, AclMode) else value
+        # Enumerations and durations are written as plain numbers.
+        scalars[f"config.{name}"] = (
+            int(value) if isinstance(value, AclMode | Milliseconds) else value
+        )
     return scalars
 
 

@@ -16,6 +16,7 @@ from typing import Literal
 
 import attrs
 
+from kvstore.durations import Milliseconds, with_unit
 from kvstore.entry import LOCK_SESSION, OWNER, LockAndTtl
 from kvstore.state.deadlines import Deadlines
 from kvstore.state.tables import Table, drop
@@ -41,9 +42,9 @@ class Session:
     """
 
     id: str
-    ttl: int | None
+    ttl: Milliseconds | None = attrs.field(converter=with_unit)
     on_end: Literal["release", "delete"]
-    lock_delay: int
+    lock_delay: Milliseconds = attrs.field(converter=with_unit)
     bindings: tuple[str, ...]
     name: str
     meta: tuple[tuple[str, str], ...]

@@ -31,7 +31,7 @@ To test code that uses a store, run the code against a real `Store` in virtual t
 example, workers crash in the middle of a job, and no job may be lost or done twice.
 
 >>> from random import Random
->>> from kvstore import Create, Lock, SessionOpen, Store, Tick, Unlock
+>>> from kvstore import Create, Lock, SessionOpen, Store, Tick, Unlock, seconds
 >>> def take(store, worker, now):  # the code under test
 ...     for key in store.range("jobs/").keys:
 ...         if store.apply(Lock(key, worker), now=now).ok:
@@ -42,7 +42,7 @@ example, workers crash in the middle of a job, and no job may be lost or done tw
 ...         store.apply(Create("jobs/", sequence="counter"))
 ...     for now in range(0, 900_000, 1_000):
 ...         store.apply(Tick(), now=now)
-...         worker = store.apply(SessionOpen(ttl=5_000), now=now).result.session.id
+...         worker = store.apply(SessionOpen(ttl=seconds(5)), now=now).result.session.id
 ...         job = take(store, worker, now)
 ...         if job and rng.random() < 0.3:  # else it crashes here
 ...             store.apply(Unlock(job, worker, delete=True), now=now)

@@ -57,6 +57,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, seconds
 
 __all__ = ["LogEntry", "World", "commands", "logs", "operations", "reads", "transactions", "writes"]
 
@@ -148,7 +149,7 @@ def _puts(world: World) -> SearchStrategy[Put]:
         cas=optional(_revisions(world)),
         if_version=optional(st.integers(0, 3)),
         owner=st.one_of(st.just(KEEP), st.none(), st.sampled_from(world.sessions)),
-        ttl=st.one_of(st.just(KEEP), st.none(), st.integers(1, world.ttl_max)),
+        ttl=st.one_of(st.just(KEEP), st.none(), st.integers(1, world.ttl_max).map(Milliseconds)),
         force=st.booleans(),
         want_previous=st.booleans(),
     )
@@ -171,7 +172,7 @@ def _creates(world: World) -> SearchStrategy[Create]:
         st.sampled_from(world.values),
         _flags(),
         owner=optional(st.sampled_from(world.sessions)),
-        ttl=optional(st.integers(1, world.ttl_max)),
+        ttl=optional(st.integers(1, world.ttl_max).map(Milliseconds)),
         sequence=st.sampled_from([None, "counter", "revision"]),
         width=st.sampled_from([1, 2, 10, 20]),
     )
@@ -329,9 +330,9 @@ def _sessions(world: World) -> SearchStrategy[Command]:
     opens = st.builds(
         SessionOpen,
         st.one_of(ids, st.none()),
-        st.one_of(st.none(), st.integers(500, 6_000)),
+        st.one_of(st.none(), st.integers(500, 6_000).map(Milliseconds)),
         st.sampled_from(["release", "delete"]),
-        st.sampled_from([0, 1_000, 15_000, 100_000]),
+        st.sampled_from([*map(seconds, (0, 1, 15, 100))]),
         bindings,
     )
     return weighted(
@@ -486,7 +487,7 @@ def _beginning(world: World) -> list[LogEntry]:
     first, *others = world.sessions
     binding = world.bindings[:1]
     commands: list[Command] = [SessionOpen(first)]
-    commands += [SessionOpen(id_, 4_000, "delete", 1_000, binding) for id_ in others]
+    commands += [SessionOpen(id_, seconds(4), "delete", seconds(1), binding) for id_ in others]
     return [(command, 0, None) for command in commands]
 
 

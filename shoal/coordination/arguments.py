@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvstore.durations import Milliseconds
 from shoal.parsing.durations import milliseconds
 
 #: The shortest `ttl` of a session, in seconds.
@@ -29,9 +30,16 @@ def check_value(value: bytes) -> bytes:
     return value
 
 
+def lifetime(ttl: float) -> Milliseconds:
+    """Validate a method's `ttl` in seconds, and return it as that of a `kvstore` command."""
+    if type(ttl) is Milliseconds:
+        raise TypeError(f"ttl must be in seconds, not kvstore.Milliseconds: pass {ttl / 1000:g}")
+    return Milliseconds(milliseconds("ttl", ttl))
+
+
 def check_ttl(ttl: float) -> float:
     """Validate and return a session's TTL, which must be at least `TTL_MIN` seconds."""
-    milliseconds("ttl", ttl)
+    lifetime(ttl)
     if ttl < TTL_MIN:
         raise ValueError(f"ttl must be at least {TTL_MIN:g} second, not {ttl}")
     return ttl

@@ -26,10 +26,15 @@ from kvstore.commands import (
 )
 from kvstore.entry import Entry
 from kvstore.results import DeleteOk, GetOk, KeysOk, OkT, PutOk, Result, ResultOf, TxnOk
-from shoal.coordination.arguments import check_deletion, check_text, check_timeout, check_value
+from shoal.coordination.arguments import (
+    check_deletion,
+    check_text,
+    check_timeout,
+    check_value,
+    lifetime,
+)
 from shoal.coordination.backend import Backend, expect, one_key, under
 from shoal.coordination.watch import Watch
-from shoal.parsing.durations import milliseconds
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -91,7 +96,7 @@ class KeyValueAPI:
             Conflict: The key's `mod_revision` differs from `if_revision`.
         """
         check_value(value)
-        life = None if ttl is None else milliseconds("ttl", ttl)
+        life = None if ttl is None else lifetime(ttl)
         command = Put(key, value, cas=if_revision, ttl=life, force=if_revision is not None)
         return expect(await self._backend.write(command), PutOk).entry
 
@@ -226,8 +231,6 @@ class KeyValueAPI:
     async def execute(self, command: Command, *, actor: str | None = None) -> Result: ...
     async def execute(self, command: Command, *, actor: str | None = None) -> Result:  # type: ignore[misc]
         """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
-
-        A command's `ttl` is in milliseconds. The first that is under a second logs a warning.
 
         Args:
             command: The command.

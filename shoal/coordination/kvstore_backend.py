@@ -8,6 +8,7 @@ from urllib.parse import quote
 from uuid import uuid4
 
 from kvstore.commands import Count, Create, SessionOpen, SessionRenew
+from kvstore.durations import Milliseconds, seconds
 from kvstore.results import PutOk, RenewOk, SessionOk
 from shoal.coordination.backend import Backend, expect, now_ms
 
@@ -34,9 +35,10 @@ class KvstoreBackend(Backend):
 
     async def open_session(self, ttl: float, name: str) -> str:
         """Open a session whose ID begins with `name`, so that a lock shows its holder."""
-        life = round(ttl * 1000)
+        life = seconds(ttl)
+        delay = Milliseconds(round(life * LOCK_DELAY))
         session = f"{name}-{uuid4().hex}"
-        command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)
+        command = SessionOpen(session, ttl=life, lock_delay=delay, name=name)
         expect(await self.write(command), SessionOk)
         return session
 

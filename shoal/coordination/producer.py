@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from kvstore.commands import Check, Delete, Get, Operation, Put, Txn
 from kvstore.config import INTEGER_MAX
+from kvstore.durations import Milliseconds
 from kvstore.refusals import Refusal, TooLarge, TxnFailed
 from kvstore.results import GetOk, Result, TxnOk
 from shoal.coordination.arguments import check_text, check_value
@@ -109,7 +110,7 @@ class Producer:
             if marker is None:
                 operations.append(add)
             else:
-                remember = Put(marker, id_.encode(), ttl=self._window)
+                remember = Put(marker, id_.encode(), ttl=Milliseconds(self._window))
                 is_new = Check(marker, operand=False)
                 operations.append(Txn((is_new,), (add, remember), (Get(marker),)))
         largest = max((job for _, job in batch), key=lambda job: len(job.value))

@@ -15,9 +15,8 @@ the value from `async with lock as hold`. The `ttl` is in seconds.
 from __future__ import annotations
 
 from kvstore.commands import Check, Delete, DeleteRange, Get, Put, Range
-from shoal.coordination.arguments import check_text, check_value
+from shoal.coordination.arguments import check_text, check_value, lifetime
 from shoal.coordination.lock import HoldState
-from shoal.parsing.durations import milliseconds
 
 __all__ = [
     "delete",
@@ -38,7 +37,7 @@ def put(key: str, value: bytes, *, if_revision: int | None = None, ttl: float | 
 
     In this operation's result, the `entry` attribute is the new entry.
     """
-    life = None if ttl is None else milliseconds("ttl", ttl)
+    life = None if ttl is None else lifetime(ttl)
     return Put(key, check_value(value), cas=if_revision, ttl=life, force=if_revision is not None)
 
 

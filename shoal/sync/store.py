@@ -166,8 +166,6 @@ class Coordinator(BlockingWrapper[_Original]):
     def execute(self, command: Command, *, actor: str | None = None) -> Result:  # type: ignore[misc]
         """Apply a `kvstore` command at most once, and return its result, which may be a `Refusal`.
 
-        A command's `ttl` is in milliseconds. The first that is under a second logs a warning.
-
         Args:
             command: The command.
             actor: The accessor ID of the ACL token whose permissions apply, if access control is

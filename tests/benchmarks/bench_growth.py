@@ -36,6 +36,7 @@ from kvstore.commands import (
     Tick,
 )
 from kvstore.config import Config as StoreConfig
+from kvstore.durations import Milliseconds
 from kvstore.results import GetOk, RangeOk
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
@@ -211,7 +212,7 @@ def sessions(count: int) -> Job:
     def work() -> Store:
         store = Store()
         for number in range(count):
-            assert store.apply(SessionOpen(f"s{number}", ttl=10_000), now=1).result
+            assert store.apply(SessionOpen(f"s{number}", ttl=Milliseconds(10_000)), now=1).result
             assert store.apply(Put(f"key{number}", b"x", owner=f"s{number}"), now=1).result
         for number in range(count):
             store.apply(SessionRenew((f"s{number}",)), now=5000)

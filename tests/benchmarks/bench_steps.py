@@ -11,7 +11,8 @@ from time import process_time
 
 from attrs import evolve
 
-from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn
+from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn, seconds
+from kvstore.durations import Milliseconds
 from shoal.node.state.replica import Replica
 from shoal.node.state.steps import contents, releasing
 from tests.support.single_server import Alone
@@ -62,7 +63,7 @@ def main(keys=500_000):
     list(running(server, lambda: server.now > 5))
     list(applying(server, Configure(evolve(replica.store.config, session_keys_max=keys))))
 
-    measure("write with a TTL", writing(server, keys, ttl=60_000))
+    measure("write with a TTL", writing(server, keys, ttl=Milliseconds(60_000)))
     data, copy = replica.snapshot(), Replica()
     measure("expire", running(server, lambda: not replica.store.count("old/")))
     measure("restore", restoring(copy, data))
@@ -72,7 +73,7 @@ def main(keys=500_000):
     list(writing(server, keys))
     measure("delete a prefix", applying(server, DeleteRange("old/")))
 
-    list(applying(server, SessionOpen("session", ttl=3_600_000)))
+    list(applying(server, SessionOpen("session", ttl=seconds(3600))))
     list(writing(server, keys, owner="session"))
     measure("end a session", applying(server, SessionClose("session")))
     assert not replica.store.count("old/")

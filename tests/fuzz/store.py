@@ -9,7 +9,7 @@ from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
 
-from kvstore import Put, SessionOpen, Store
+from kvstore import Put, SessionOpen, Store, seconds
 from kvstore.acl.language import parse_rules
 from kvstore.codec.codec import decode_result, encode_command, encode_result, read_command
 from kvstore.errors import DecodeError, RulesError
@@ -115,7 +115,7 @@ def stored() -> Sequence[bytes]:
     found = []
     for part in range(8):
         kept = Store()
-        kept.apply(SessionOpen(ttl=10_000), now=0)
+        kept.apply(SessionOpen(ttl=seconds(10)), now=0)
         for data in commands()[part::8]:
             command, now, actor = read_command(data)
             kept.apply(command, now=now, actor=actor)

@@ -32,7 +32,9 @@ from kvstore import (
     SessionOpen,
     Store,
     Txn,
+    seconds,
 )
+from kvstore.durations import Milliseconds
 from kvstore.refusals import CasMismatch, CheckFailed, TxnFailed, VersionMismatch
 from kvstore.results import CheckOk, CountOk, DeleteOk, GetOk, KeysOk, PutOk, RangeOk, TxnOk
 from shoal import txn
@@ -129,7 +131,7 @@ def random_command(rng, newest, depth=0):
             rng.choice([b"", b"1", b"\0\xff"]),
             flags=rng.choice([0, 0, KEEP, 2**64 - 1]),
             owner=maybe(maybe("gone"), KEEP),
-            ttl=rng.choice([KEEP, None, 10**9]),
+            ttl=rng.choice([KEEP, None, Milliseconds(10**9)]),
             keep_value=maybe(True, False),
             force=flag(),
             want_previous=flag(),
@@ -273,7 +275,7 @@ def test_claims_give_the_results_of_kvstore(server, schema, seed):
     async def use():
         async with shoal.connect(server.url(schema)) as client:
             store = client._backend
-            theirs = model.apply(SessionOpen(ttl=60_000), now=0).result.session.id
+            theirs = model.apply(SessionOpen(ttl=seconds(60)), now=0).result.session.id
             sessions = await store.open_session(600, ""), theirs
 
             async def batch(first):  # on the I/O thread, the steps share a statement, in order

@@ -9,10 +9,12 @@ from hypothesis import strategies as st
 from kvstore import commands as c
 from kvstore import refusals as r
 from kvstore import results as s
+from kvstore import seconds
 from kvstore.acl.access import AclMode
 from kvstore.acl.rules import Level, Policy, Role, Rule, Token
 from kvstore.commands import KEEP, Command
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.entry import Entry, Record
 from kvstore.results import Result
 from kvstore.state.sessions import Session
@@ -37,10 +39,10 @@ BARE = Entry("web/port", b"80", 0, 7, 9, 2)
 COMMANDS: list[Command] = [
     c.Put("web/port"),
     c.Put("web/port", b"80"),
-    c.Put("a", b"\x00\xff", 2**64 - 1, 9, 2, "s1", 5000, True, True, True),
+    c.Put("a", b"\x00\xff", 2**64 - 1, 9, 2, "s1", seconds(5), True, True, True),
     c.Put("a", flags=KEEP, owner=None, ttl=None),
     c.Create("a"),
-    c.Create("a", b"b", 1, "s1", 5000, "counter", 20),
+    c.Create("a", b"b", 1, "s1", seconds(5), "counter", 20),
     c.Delete("a"),
     c.Delete("a", 9, 2, True),
     c.DeleteRange(prefix=""),
@@ -70,7 +72,9 @@ COMMANDS: list[Command] = [
         True,
     ),
     c.SessionOpen(),
-    c.SessionOpen("s1", 10_000, "delete", 0, ("node:a", "check:b"), "n", (("a", "b"), ("", ""))),
+    c.SessionOpen(
+        "s1", seconds(10), "delete", 0, ("node:a", "check:b"), "n", (("a", "b"), ("", ""))
+    ),
     c.SessionRenew(()),
     c.SessionRenew(("s1", "s2")),
     c.SessionClose("s1"),
@@ -207,6 +211,8 @@ SCALARS: dict[str, st.SearchStrategy[Any]] = {
     ),
     "Role": st.builds(Role, TEXTS.filter(bool), st.lists(TEXTS.filter(bool)).map(tuple)),
     "Token": st.builds(Token, TEXTS.filter(bool), expires=st.none() | st.integers(0, 2**63 - 1)),
+    "Milliseconds": st.integers(-(2**63), 2**64 - 1).map(Milliseconds),
+    "Literal[0]": st.just(0),
     "Check": st.deferred(lambda: any_of(c.Check)),
     "Operation": st.deferred(lambda: operations()),  # noqa: PLW0108
     "Result": st.deferred(lambda: any_result()),  # noqa: PLW0108

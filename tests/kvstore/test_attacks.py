@@ -53,6 +53,7 @@ from kvstore.commands import (
 from kvstore.config import TIME_MAX, Config
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import RangeRequest
+from kvstore.durations import Milliseconds, seconds
 from kvstore.errors import DecodeError, ImportRefused
 from kvstore.refusals import Denied, Unsupported
 from kvstore.results import TickOk
@@ -91,10 +92,10 @@ def test_an_entry_with_an_impossible_time_stops_no_replica(now: int) -> None:
 
 
 def test_the_maximum_time_expires_due_items_without_overflow() -> None:
-    store = made(SessionOpen("s", 1000), Put("a", ttl=2**62), now=0)
+    store = made(SessionOpen("s", seconds(1)), Put("a", ttl=Milliseconds(2**62)), now=0)
 
     ended = store.apply(Tick(), now=TIME_MAX)
-    again = done(store, Put("b", ttl=2**63 - 1), object, now=TIME_MAX)
+    again = done(store, Put("b", ttl=Milliseconds(2**63 - 1)), object, now=TIME_MAX)
 
     assert store.session("s") is None
     assert (ended.ok, store.get("a"), store.clock) == (True, None, TIME_MAX)
@@ -103,7 +104,7 @@ def test_the_maximum_time_expires_due_items_without_overflow() -> None:
 
 
 def test_a_proposer_whose_clock_is_wrong_is_made_good_by_a_rebase() -> None:
-    store = made(SessionOpen("s", 10_000), Put("a", ttl=10_000), now=5_000)
+    store = made(SessionOpen("s", seconds(10)), Put("a", ttl=seconds(10)), now=5_000)
 
     # The next one's clock is years ahead, the one after it years behind.
     for now in (10**12, 10**12 + 4_000, 7, 3_007):
@@ -117,7 +118,7 @@ def test_a_proposer_whose_clock_is_wrong_is_made_good_by_a_rebase() -> None:
 
 @pytest.mark.parametrize("now", [None, 0, 4_999, 5_000])
 def test_a_clock_that_stops_or_goes_back_expires_nothing(now: int | None) -> None:
-    store = made(SessionOpen("s", 1_000), now=5_000)
+    store = made(SessionOpen("s", seconds(1)), now=5_000)
 
     assert done(store, Tick(), TickOk, now=now).sessions == ()
     assert (store.clock, store.session_deadline("s")) == (5_000, 6_000)
@@ -209,7 +210,7 @@ def test_a_forged_snapshot_is_refused_or_yields_a_working_store(seed: int) -> No
 
 GOING_ON: list[Any] = [
     Put("web/a", b"new"),
-    Put("web/b", ttl=9),
+    Put("web/b", ttl=Milliseconds(9)),
     Put("gone"),
     Lock("locks/a", "s1", b"x"),
     Unlock("locks/b", "s2"),
@@ -230,13 +231,13 @@ GOING_ON: list[Any] = [
     [
         Put("a", cas=HUGE),
         Put("a", flags=-HUGE),
-        Put("a", ttl=HUGE),
+        Put("a", ttl=Milliseconds(HUGE)),
         Create("a", sequence="counter", width=HUGE),
         Tick(HUGE),
         Compact(-HUGE),
         Range("", limit=HUGE),
         Range("", revision=HUGE),
-        SessionOpen("s", HUGE),
+        SessionOpen("s", Milliseconds(HUGE)),
         Txn((), (Get("a", HUGE),)),
     ],
     ids=lambda command: type(command).__name__,
@@ -259,7 +260,7 @@ def test_lock_delays_that_ran_out_are_forgotten_without_a_tick() -> None:
     store = Store()
     for number in range(2000):
         made(
-            SessionOpen("s", lock_delay=10),
+            SessionOpen("s", lock_delay=Milliseconds(10)),
             Lock(f"k{number}", "s"),
             SessionClose("s"),
             store=store,
@@ -304,9 +305,9 @@ def test_finished_work_leaves_no_state_behind(seed: int) -> None:
             key, session = rng.choice(names), rng.choice(sessions)
             choices: list[Any] = [
                 Put(key, bytes(rng.randrange(50))),
-                Put(key, ttl=50),
+                Put(key, ttl=Milliseconds(50)),
                 Delete(key),
-                SessionOpen(session, 1000, "delete", 500, ("node:" + session,)),
+                SessionOpen(session, seconds(1), "delete", Milliseconds(500), ("node:" + session,)),
                 SessionRenew(tuple(sessions)),
                 SessionClose(session),
                 Lock(key, session),
@@ -485,7 +486,7 @@ def test_sessions_of_other_programs_are_not_etcd_leases(id_: str) -> None:
     store = Store()
     etcd = Etcd(store)
     for session in (id_, "other"):
-        made(SessionOpen(session, 1000), Put(session, owner=session), store=store, now=0)
+        made(SessionOpen(session, seconds(1)), Put(session, owner=session), store=store, now=0)
 
     entry = etcd.range(RangeRequest(b"other")).kvs[0]
 

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from kvstore.commands import Command, Get, Lock, Noop, Put, Rebase, SessionClose, SessionOpen
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.errors import StaleIndex, UnknownWatch
 from kvstore.refusals import NoSession
 from kvstore.results import Applied
@@ -33,6 +34,7 @@ from hashlib import sha256
 from random import Random
 from kvstore.acl.rules import Policy, Role, Token
 from kvstore.commands import *
+from kvstore.durations import Milliseconds, seconds
 from kvstore.config import Config
 from kvstore.snapshots.snapshot import SnapshotWriter
 from kvstore.store import Store
@@ -50,10 +52,10 @@ keys = [f"{a}/{b}" for a in "abc" for b in "wxyz"] + ["q"]
 for step in range(3000):
     key, session = rng.choice(keys), rng.choice(sessions)
     command = rng.choice([
-        Put(key, bytes([rng.randrange(5)]), ttl=rng.choice([KEEP, None, 40])),
+        Put(key, bytes([rng.randrange(5)]), ttl=rng.choice([KEEP, None, Milliseconds(40)])),
         Put(key, owner=session), Delete(key), DeleteRange(key[:2]), Lock(key, session),
         Unlock(key, session), Create("q/", sequence="counter"), Touch(tuple(keys)),
-        SessionOpen(session, rng.choice([None, 1000]), bindings=tuple(rng.sample(bindings, 2))),
+        SessionOpen(session, rng.choice([None, seconds(1)]), bindings=(*rng.sample(bindings, 2),)),
         SessionClose(session), Invalidate(tuple(rng.sample(bindings, 2))), Tick(3),
         SessionRenew(tuple(sessions)), SetQuota(key[:2], max_keys=rng.randrange(1, 9)),
         DropQuota(key[:2]), SetPolicy(Policy(key)), SetRole(Role(session)),
@@ -226,7 +228,7 @@ def test_a_refusal_changes_nothing_but_the_index_and_the_clock(log: list[LogEntr
 
 def test_a_refusal_changes_nothing_by_the_clock_of_another_proposer_either() -> None:
     log: list[LogEntry] = [
-        (SessionOpen("s", lock_delay=1000), 5000, None),
+        (SessionOpen("s", lock_delay=seconds(1)), 5000, None),
         (Lock("a", "s"), 5000, None),
         (SessionClose("s"), 5000, None),
         (Rebase(), 0, None),
@@ -240,7 +242,7 @@ def test_a_refusal_changes_nothing_by_the_clock_of_another_proposer_either() -> 
 
 def test_a_refusal_after_the_end_of_a_lock_delay_changes_nothing_else() -> None:
     log: list[LogEntry] = [
-        (SessionOpen("s", lock_delay=1000), 0, None),
+        (SessionOpen("s", lock_delay=seconds(1)), 0, None),
         (Lock("a", "s"), 0, None),
         (SessionClose("s"), 0, None),
         (Lock("a", "nobody"), 2000, None),

@@ -20,6 +20,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, seconds
 from kvstore.entry import MOD_REVISION
 from kvstore.errors import CompactedRevision, FutureRevision
 from kvstore.refusals import CasMismatch, Malformed
@@ -93,9 +94,9 @@ def test_a_stale_write_is_refused_after_compaction_and_restore() -> None:
 def test_each_session_that_ends_has_a_revision() -> None:
     store = Store(COUNTED)
     for now, name in enumerate(("s2", "s1")):
-        done(store, SessionOpen(name, 10_000, "delete"), SessionOk, now)
+        done(store, SessionOpen(name, seconds(10), "delete"), SessionOk, now)
         made(Put(f"{name}/a", owner=name), Put(f"{name}/b", owner=name), store=store)
-    made(Put("ttl", ttl=5), store=store)
+    made(Put("ttl", ttl=Milliseconds(5)), store=store)
 
     events = store.apply(Tick(), now=60_000).events
 

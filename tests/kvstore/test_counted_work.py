@@ -4,7 +4,8 @@ import sys
 
 import pytest
 
-from kvstore import Count, Delete, Keys, Put, Range, SessionOpen, SessionRenew, Store, Txn
+from kvstore import Count, Delete, Keys, Put, Range, SessionOpen, SessionRenew, Store, Txn, seconds
+from kvstore.durations import Milliseconds
 
 
 def calls_of(function):
@@ -76,11 +77,11 @@ def test_the_cost_of_a_page_at_a_revision_does_not_grow_with_the_range(read):
 
 def test_a_digest_hashes_only_the_ttls_and_sessions_that_changed():
     def hashes(count):
-        store = filled(count, ttl=60_000)
+        store = filled(count, ttl=Milliseconds(60_000))
         for _ in range(count):
-            session = store.apply(SessionOpen(ttl=60_000)).result.session.id
+            session = store.apply(SessionOpen(ttl=seconds(60))).result.session.id
         store.digest()
-        store.apply(Put("a/00001", b"new", ttl=60_000), now=1)
+        store.apply(Put("a/00001", b"new", ttl=seconds(60)), now=1)
         store.apply(SessionRenew((session,)))
         return calls_of(store.digest).count("_plain")  # once for each row
 

@@ -25,6 +25,10 @@ ACTORS = [None, "root", "root", "alice", "bob"]
 ODD = [None, True, 1.5, 0, -1, 2**63, 2**64 - 1, "", "\0", "x" * 5000, b"", b"\xc1", (), ((1,),)]
 
 
+def durations(*numbers):
+    return map(kv.Milliseconds, numbers)
+
+
 class Commands:
     """Draws commands that often concern the same keys, sessions and recent revisions."""
 
@@ -69,7 +73,7 @@ class Commands:
 
     def write(self):
         some, yes = self.some, [True]
-        bound = {"flags": [1], "owner": [None, *SESSIONS], "ttl": [None, 500, 4000]}
+        bound = {"flags": [1], "owner": [None, *SESSIONS], "ttl": [None, *durations(500, 4000)]}
         condition = {"cas": self.revisions(), "if_version": [0, 1, 2], "want_previous": yes}
         return self.rng.choice([
             *[some(kv.Put, KEYS, VALUES, **bound)] * 6,
@@ -94,9 +98,9 @@ class Commands:
 
     def upkeep(self):
         some, bindings = self.some, [("node:a",), ("node:b",)]
-        session = {"on_end": ["delete"], "lock_delay": [0, 900], "bindings": bindings}
+        session = {"on_end": ["delete"], "lock_delay": [0, *durations(900)], "bindings": bindings}
         return self.rng.choice([
-            *[some(kv.SessionOpen, SESSIONS, [None, 1, 3000, 9000], **session)] * 6,
+            *[some(kv.SessionOpen, SESSIONS, [None, *durations(1, 3000, 9000)], **session)] * 6,
             kv.SessionRenew(tuple(self.rng.sample(SESSIONS, 2))),
             some(kv.SessionClose, SESSIONS),
             some(kv.Invalidate, bindings),
@@ -153,7 +157,8 @@ def damaged(data, rng):
 def plain(value):
     """Return `value` without the classes of either release."""
     if attrs.has(type(value)):
-        return type(value).__name__, plain(attrs.astuple(value, recurse=False))
+        added = attrs.filters.exclude(attrs.fields(kv.WatchBatch).reason)
+        return type(value).__name__, plain(attrs.astuple(value, recurse=False, filter=added))
     return [*map(plain, value)] if isinstance(value, tuple | list) else value
 
 

@@ -49,6 +49,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.refusals import Malformed, Refusal, TxnFailed
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
@@ -72,7 +73,7 @@ COMMANDS: Final[tuple[Command, ...]] = (
     Count("a/"),
     Keys("a/"),
     Txn((Check("a/1"),), (Put("a/1", b"new"),), (Put("a/1", b"new"),)),
-    SessionOpen("t", 10_000),
+    SessionOpen("t", seconds(10)),
     SessionRenew(("s",)),
     SessionClose("s"),
     Invalidate(("node:1",)),
@@ -126,8 +127,8 @@ VALUES: Final[tuple[Any, ...]] = (
 def seed() -> Store:
     """Return a store in which every command of `COMMANDS` would do something."""
     return made(
-        SessionOpen("s", 10_000, bindings=("node:1",)),
-        Put("a/1", b"old", owner="s", ttl=60_000),
+        SessionOpen("s", seconds(10), bindings=("node:1",)),
+        Put("a/1", b"old", owner="s", ttl=seconds(60)),
         Put("a/2", b"old"),
         Lock("b/1", "s"),
         SetQuota("b/", 10, 10_000),
@@ -171,6 +172,7 @@ def wrong_of(command: Any, *, texts: bool = True) -> list[Any]:
         for field in attrs.fields(type(command))
         for value in VALUES
         if not takes(hints[field.name], value)
+        and not (field.name in ("ttl", "lock_delay") and isinstance(value, int | float))  # raises
         and (texts or type(value) is not str or not takes_text(hints[field.name]))
     ]
 

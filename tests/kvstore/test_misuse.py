@@ -16,6 +16,7 @@ from kvstore import (
     Get,
     ImportRefused,
     Level,
+    Milliseconds,
     Noop,
     Policy,
     Put,
@@ -35,6 +36,7 @@ from kvstore import (
     WatchSpec,
     encode_command,
     read_command,
+    seconds,
 )
 from kvstore.acl.rules import ANONYMOUS
 from kvstore.dialects.consul import Consul
@@ -148,7 +150,9 @@ def test_increments_are_verified_while_the_source_keeps_changing():
     source = store_with("a", "b")
     follower = read(write(source))
     for number in range(3):
-        source.apply(Txn(then=(Put(f"k{number}", ttl=5), Put("a", b"%d" % number))), now=number)
+        source.apply(
+            Txn(then=(Put(f"k{number}", ttl=Milliseconds(5)), Put("a", b"%d" % number))), now=number
+        )
         source.apply(SessionOpen(bindings=("node:a",), meta=(("a", "b"),)))
         source.apply(SetPolicy(Policy(f"p{number}", rules=(Rule("key", "a", Level.READ),))))
         view, expected = source.view(), write(source)
@@ -301,8 +305,8 @@ def test_a_lock_request_needs_an_owner():
 def test_a_ttl_set_without_a_time_warns_and_survives_the_first_unix_time():
     store = Store()
     with pytest.warns(RuntimeWarning, match="pass `now`"):
-        store.apply(Put("a", ttl=3_600_000))
-    store.apply(SessionOpen(id="s", ttl=10_000))
+        store.apply(Put("a", ttl=seconds(3600)))
+    store.apply(SessionOpen(id="s", ttl=seconds(10)))
     store.apply(Tick(), now=UNIX_TIME)
     assert store.get("a").expires == UNIX_TIME + 3_600_000
     assert store.session_deadline("s") == UNIX_TIME + 10_000
@@ -311,12 +315,12 @@ def test_a_ttl_set_without_a_time_warns_and_survives_the_first_unix_time():
 
 def test_ttls_in_virtual_time_and_in_a_log_count_from_zero():
     virtual, replica = Store(), Store()
-    virtual.apply(Put("a", ttl=5_000))
+    virtual.apply(Put("a", ttl=seconds(5)))
     virtual.apply(Tick(), now=5_000)
     with warnings.catch_warnings(action="error"):
-        replica.apply(Put("a", ttl=5_000), index=1)
+        replica.apply(Put("a", ttl=seconds(5)), index=1)
         replica.apply(Tick(), index=2, now=UNIX_TIME)
-        Store().apply(Put("a", ttl=5_000), now=0)
+        Store().apply(Put("a", ttl=seconds(5)), now=0)
     assert (virtual.get("a"), replica.get("a")) == (None, None)
 
 
@@ -325,7 +329,7 @@ def test_next_tick_is_on_the_clock_of_the_current_proposer():
     store.apply(Noop(), now=86_400_000)
     store.apply(Rebase(), now=5_000)
     assert store.next_tick is None
-    store.apply(SessionOpen(id="s", ttl=10_000), now=5_000)
+    store.apply(SessionOpen(id="s", ttl=seconds(10)), now=5_000)
     assert store.next_tick == 15_000
     assert store.apply(Tick(), now=14_999).result.sessions == ()
     assert store.apply(Tick(), now=15_000).result.sessions == ("s",)

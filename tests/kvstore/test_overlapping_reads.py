@@ -74,8 +74,8 @@ SETUP = encoded(
     policy(kv.Level.WRITE),
     kv.SetRole(kv.Role("r", policies=("p",))),
     kv.SetToken(kv.Token("bob", roles=("r",))),
-    kv.SessionOpen("s", ttl=60_000),
-    kv.Put("ttl", ttl=60_000),
+    kv.SessionOpen("s", ttl=kv.seconds(60)),
+    kv.Put("ttl", ttl=kv.seconds(60)),
     *(kv.Put(f"a/{number}", b"value") for number in range(10)),
     kv.Txn(then=tuple(kv.Put(f"b/{number}", owner="s") for number in range(4))),
     kv.Configure(CONFIG),
@@ -93,7 +93,7 @@ PROBES = [
     *AS_BOB,
     *encoded(kv.Put("secret"), actor=None),
     *encoded(kv.Count(start="a", end="d"), kv.Put("a/3"), kv.Put("a/4"), kv.Get("ttl", revision=1)),
-    *encoded(kv.Put("ttl", bytes(80), ttl=9000), kv.Put("a/5", bytes(20)), kv.Compact(1)),
+    *encoded(kv.Put("ttl", bytes(80), ttl=kv.seconds(9)), kv.Put("a/5", bytes(20)), kv.Compact(1)),
 ]
 
 

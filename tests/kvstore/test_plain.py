@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from kvstore import commands, refusals
+from kvstore import Milliseconds, commands, refusals
 from kvstore.commands import Get, Keys, Put
 from kvstore.plain import Plain
 from kvstore.refusals import NotFound
@@ -29,7 +29,9 @@ def test_values_of_different_classes_differ() -> None:
 
 def test_repr_matches_the_constructor_call() -> None:
     assert repr(Get("a", revision=3)) == "Get(key='a', revision=3)"
-    assert eval(repr(Put("a", cas=1, owner=None, ttl=5))) == Put("a", cas=1, owner=None, ttl=5)
+    assert eval(repr(Put("a", cas=1, owner=None, ttl=Milliseconds(5)))) == Put(
+        "a", cas=1, owner=None, ttl=Milliseconds(5)
+    )
     assert repr(NotFound("a")) == "NotFound(key='a')"
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from kvstore.commands import Configure, Get, Put, SessionOpen, SetQuota, Txn
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.results import TxnOk
 from kvstore.store import Store
 from kvstore.testing import NaiveStore
@@ -93,9 +94,12 @@ def test_the_store_is_the_naive_model_under_access_control(log: list[LogEntry]) 
 def test_reads_in_a_transaction_report_the_deadlines_that_it_set() -> None:
     store = Store()
     store.apply(SessionOpen("s"), now=1_000)
-    store.apply(Put("a", ttl=100))
+    store.apply(Put("a", ttl=Milliseconds(100)))
 
-    first, second = (Put("a", ttl=500), Get("a")), (Put("b", ttl=7), Get("b"))
+    first, second = (
+        (Put("a", ttl=Milliseconds(500)), Get("a")),
+        (Put("b", ttl=Milliseconds(7)), Get("b")),
+    )
     third = (Put("a", owner="s", ttl=None), Get("a"))
     result = store.apply(Txn((), (*first, *second, *third))).result
 

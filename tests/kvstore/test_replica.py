@@ -41,7 +41,7 @@ class Driven(kv.Replica):
 
 def old_data(**config):
     store = kv.Store(kv.Config(**config))
-    store.apply(kv.Put("old", b"1", ttl=5_000), index=2**40, now=1_700_000_000_000)
+    store.apply(kv.Put("old", b"1", ttl=kv.seconds(5)), index=2**40, now=1_700_000_000_000)
     return b"".join(kv.SnapshotWriter(store.view()))
 
 
@@ -71,7 +71,7 @@ def test_a_submitter_cannot_move_the_clock():
 @pytest.mark.parametrize("start", [0.0, 0.001, 0.0004, 0.0007, 86_400_000.123])
 def test_a_key_expires_at_its_deadline_and_not_before(start):
     replica = Driven()
-    replica.write(kv.Put("a", b"", ttl=1_000), start)
+    replica.write(kv.Put("a", b"", ttl=kv.seconds(1)), start)
     assert start + 1 <= replica.next_deadline() < start + 1.001
     replica.expire(2, start + 0.9999)
     assert replica.store.get("a")
@@ -81,7 +81,7 @@ def test_a_key_expires_at_its_deadline_and_not_before(start):
 
 @pytest.mark.parametrize("ttl", [1.5, timedelta(seconds=1)])
 def test_a_ttl_of_another_type_names_the_unit(ttl):
-    with pytest.raises(TypeError, match="milliseconds"):
+    with pytest.raises(TypeError, match=r"kvstore\.seconds"):
         kv.encode_command(kv.Put("a", b"", ttl=ttl))
 
 

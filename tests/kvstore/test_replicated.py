@@ -66,9 +66,9 @@ class Servers:
 
 def test_a_write_on_a_follower_ends_no_session():
     cluster = Servers()
-    cluster.call("a", kv.SessionOpen("alice", ttl=10_000))
+    cluster.call("a", kv.SessionOpen("alice", ttl=kv.seconds(10)))
     cluster.call("a", kv.Lock("job", "alice"))
-    cluster.call("b", kv.Put("cache", b"x", ttl=1_000))
+    cluster.call("b", kv.Put("cache", b"x", ttl=kv.seconds(1)))
     cluster.run(8)
     assert (cluster.get("job").lock_session, cluster.get("cache")) == ("alice", None)
     cluster.run(1.5)
@@ -77,11 +77,11 @@ def test_a_write_on_a_follower_ends_no_session():
 
 def test_the_time_without_a_leader_ends_no_session():
     cluster = Servers()
-    cluster.call("a", kv.SessionOpen("alice", ttl=10_000))
+    cluster.call("a", kv.SessionOpen("alice", ttl=kv.seconds(10)))
     cluster.cut.update(CLOCKS)
     cluster.run(12)
     for name in CLOCKS:
-        cluster.call(name, kv.Put(name, b"", ttl=60_000))
+        cluster.call(name, kv.Put(name, b"", ttl=kv.seconds(60)))
     cluster.cut.clear()
     cluster.run(4)
     assert cluster.get("a")
@@ -104,14 +104,14 @@ def test_a_watch_survives_the_leaders_snapshot():
 
 def from_a_store():
     store = kv.Store()
-    store.apply(kv.Put("old", b"", ttl=5_000), index=500, now=1_700_000_000_000)
+    store.apply(kv.Put("old", b"", ttl=kv.seconds(5)), index=500, now=1_700_000_000_000)
     return b"".join(kv.SnapshotWriter(store.view()))
 
 
 def old_server():
     cluster = Servers(initial_state=from_a_store())
     cluster.run(20)
-    cluster.call("a", kv.Put("old", b"", ttl=5_000))
+    cluster.call("a", kv.Put("old", b"", ttl=kv.seconds(5)))
     return cluster.servers["a"].applier
 
 

@@ -49,7 +49,7 @@ class Cluster(Hosts):
 
 def with_lock(names="a", **options):
     cluster = Cluster(names, **options)
-    cluster.do(kv.SessionOpen("alice", ttl=10_000, lock_delay=0))
+    cluster.do(kv.SessionOpen("alice", ttl=kv.seconds(10), lock_delay=0))
     cluster.do(kv.Lock("job", "alice"))
     return cluster
 
@@ -75,7 +75,7 @@ def test_a_session_cannot_be_renewed_and_its_lock_lasts_one_ttl(old):
 
 def test_the_ttl_restarts_at_the_time_of_the_backup_and_not_of_the_last_command():
     source = Cluster()
-    source.do(kv.SessionOpen("alice", ttl=60_000))
+    source.do(kv.SessionOpen("alice", ttl=kv.seconds(60)))
     source.do(kv.Lock("job", "alice"))
     source.run(55)
     cluster = Cluster(initial_state=source.backup())
@@ -88,7 +88,7 @@ def test_the_ttl_restarts_at_the_time_of_the_backup_and_not_of_the_last_command(
 def test_a_session_that_the_trailing_commands_open_cannot_be_renewed(old):
     source = with_lock("abc", old=old)
     source.isolated.add("a")
-    for command in (kv.SessionOpen("bob", ttl=10_000), kv.Lock("other", "bob")):
+    for command in (kv.SessionOpen("bob", ttl=kv.seconds(10)), kv.Lock("other", "bob")):
         source.call("a", "submit", kv.encode_command(command))
     assert not source.application("a").store.session("bob")
     cluster = Cluster(initial_state=source.backup())
@@ -99,7 +99,7 @@ def test_a_session_that_the_trailing_commands_open_cannot_be_renewed(old):
 
 def test_a_restart_revokes_no_session_of_the_new_cluster():
     cluster = Cluster(initial_state=with_lock().backup())
-    cluster.do(kv.SessionOpen("bob", ttl=10_000))
+    cluster.do(kv.SessionOpen("bob", ttl=kv.seconds(10)))
     before = digests(cluster)
     cluster.start("a")
     cluster.elect("a")

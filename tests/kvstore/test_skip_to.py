@@ -14,6 +14,7 @@ from kvstore import (
     SnapshotWriter,
     Store,
     Tick,
+    seconds,
 )
 from kvstore.errors import CompactedRevision
 
@@ -37,7 +38,7 @@ def test_revisions_sessions_and_fencing_tokens_continue_above_in_every_copy(stor
     store.skip_to(1000)
 
     for each in (copy_of(store), store):
-        session = each.apply(SessionOpen(None, 10_000), now=1).result.session.id
+        session = each.apply(SessionOpen(None, seconds(10)), now=1).result.session.id
         assert int(session, 16) > 1000
         assert each.apply(Lock("job", session), now=2).result.fencing.revision > 1000
         assert each.get("key").value == b"old"
@@ -65,7 +66,7 @@ def test_a_revision_that_is_not_ahead_or_out_of_range_is_rejected(store, revisio
 
 def test_a_revoked_session_keeps_its_keys_for_one_ttl_and_cannot_be_renewed(store):
     long = "x" * 4096
-    for id_, ttl in (("app", 10_000), (long, 10_000), ("restored:app", None)):
+    for id_, ttl in (("app", seconds(10)), (long, seconds(10)), ("restored:app", None)):
         store.apply(SessionOpen(id_, ttl), now=0)
     store.apply(Lock("lock", "app"), now=0)
     store.apply(Put("owned", owner=long), now=0)

@@ -4,7 +4,16 @@ from random import Random
 
 import pytest
 
-from kvstore import Config, SnapshotReader, SnapshotWriter, Store, Watches, WatchSpec
+from kvstore import (
+    Config,
+    Milliseconds,
+    SnapshotReader,
+    SnapshotWriter,
+    Store,
+    Watches,
+    WatchSpec,
+    seconds,
+)
 from kvstore.commands import (
     Check,
     Compact,
@@ -54,7 +63,7 @@ def operation(rng):
             DeleteRange(prefix, limit=3, want_previous=True),
             Put(key, rng.choice([b"", b"long value" * 3])),
             Put(key, b"", owner=session),
-            Put(key, b"", ttl=900),
+            Put(key, b"", ttl=Milliseconds(900)),
             Create(key),
             Create(prefix, sequence="counter"),
             Delete(key),
@@ -74,11 +83,13 @@ def commands(rng):
     for _ in range(12):
         for session in "st":
             on_end, delay = rng.choice(["release", "delete"]), rng.choice([0, 500])
-            yield SessionOpen(session, 1000, on_end, lock_delay=delay, bindings=("node",))
+            yield SessionOpen(
+                session, seconds(1), on_end, lock_delay=Milliseconds(delay), bindings=("node",)
+            )
         yield SetQuota("", max_bytes=rng.choice([70, 1000]))
         for key in KEYS:
             choices = [Put(key, b""), Put(key, b"", owner="s"), Lock(key, "s"), Lock(key, "t")]
-            yield rng.choice([*choices, Put(key, b"", ttl=900)])
+            yield rng.choice([*choices, Put(key, b"", ttl=Milliseconds(900))])
         txn = Txn(then=tuple(operation(rng) for _ in range(rng.randint(0, 3))))
         deleting = Txn(then=(operation(rng), DeleteRange(rng.choice(PREFIXES)), txn))
         ends = [SessionClose("s"), Invalidate(("node",)), Tick(1), Tick()]
@@ -114,7 +125,7 @@ def test_slices_change_no_result_and_no_state(case):
 def filled(size, **options):
     store = Store(Config(feature_level=3, history_bytes=size * 8, session_keys_max=size))
     store.state.slice_size, store.sliced = 10, True
-    store.apply(SessionOpen("s", 1000, lock_delay=0), now=0)
+    store.apply(SessionOpen("s", seconds(1), lock_delay=0), now=0)
     store.apply(Put("other", b"1"))
     for n in Random(1).sample(range(size), size):
         store.apply(Put(f"old/{n:05}", b"", **options))

@@ -27,6 +27,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.config import INTEGER_MAX, Config
+from kvstore.durations import Milliseconds
 from kvstore.entry import Entry
 from kvstore.errors import CompactedRevision, FutureRevision, StaleIndex
 from kvstore.refusals import Malformed
@@ -235,7 +236,9 @@ def test_a_query_that_may_change_something_is_refused(command: Any) -> None:
 
 
 def test_direct_reads_match_read_commands() -> None:
-    store = made(SessionOpen("s"), Put("a/1", b"1", owner="s", ttl=50), Put("a/2"), now=100)
+    store = made(
+        SessionOpen("s"), Put("a/1", b"1", owner="s", ttl=Milliseconds(50)), Put("a/2"), now=100
+    )
 
     entry = store.get("a/1")
     assert entry == Entry("a/1", b"1", 0, 2, 2, 1, 0, "", 0, "s", 50, 150)
@@ -457,7 +460,7 @@ def test_changes_replayed_from_any_revision_lead_to_the_current_state(seed: int)
 
 
 def test_sizes_are_reported() -> None:
-    store = made(SessionOpen("s"), Put("a/b", ttl=5), Put("c"), now=1)
+    store = made(SessionOpen("s"), Put("a/b", ttl=Milliseconds(5)), Put("c"), now=1)
 
     with store.view():
         stats = store.stats

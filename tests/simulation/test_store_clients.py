@@ -44,7 +44,7 @@ def check_holders(seed, make):
     async def delete(client):
         """Delete the key, and have another session take the lock before its holder does."""
         holder = holders[name := samples[-1][0]]
-        session = (await call(client, kv.SessionOpen(ttl=3000, lock_delay=0))).session.id
+        session = (await call(client, kv.SessionOpen(ttl=kv.seconds(3), lock_delay=0))).session.id
         assert await call(client, kv.Txn(then=(kv.Delete("job"), kv.Lock("job", session))))
         await client.sleep(TTL / 2)
         assert not holder.token(cluster.clock(name)), "the deletion went unnoticed"

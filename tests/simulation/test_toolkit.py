@@ -90,7 +90,7 @@ class Service(Cluster):
 
     def open_session(self):
         self.sessions.append(f"s{len(self.sessions)}")
-        return self.ask(kv.SessionOpen(self.sessions[-1], ttl=int(TTL * 1000)))
+        return self.ask(kv.SessionOpen(self.sessions[-1], ttl=kv.seconds(TTL)))
 
     def use(self):
         key, chance = self.random.choice("ab"), self.random.random()

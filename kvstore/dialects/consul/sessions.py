@@ -9,6 +9,7 @@ from kvstore.commands import Delete, Invalidate, SessionClose, SessionOpen, Sess
 from kvstore.dialects.consul.calls import CONFIG, Calls
 from kvstore.dialects.consul.catalog import NODES, check_session, checks_of, registration
 from kvstore.dialects.consul.messages import Behavior, ConsulError, SessionEntry
+from kvstore.durations import seconds
 from kvstore.results import CloseOk, DeleteOk, PutOk, RenewOk, SessionOk, TickOk
 from kvstore.state.sessions import Session
 
@@ -58,9 +59,9 @@ class Sessions(Calls):
             raise ConsulError(500, "Must provide Node")
         bindings = (f"node:{node}", *(f"check:{node}/{check}" for check in checks))
         command = SessionOpen(
-            ttl=round(ttl * 1000) or None,
+            ttl=seconds(ttl) or None,
             on_end=behavior,
-            lock_delay=round(lock_delay * 1000),
+            lock_delay=seconds(lock_delay),
             bindings=bindings,
             name=name,
         )

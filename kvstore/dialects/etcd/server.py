@@ -60,6 +60,7 @@ from kvstore.dialects.etcd.messages import (
     TxnResponse,
 )
 from kvstore.dialects.etcd.watches import PROGRESS_INTERVAL, WatchHub, WatchStream
+from kvstore.durations import with_unit
 from kvstore.refusals import Compacted, Future, NoSession
 from kvstore.results import DeleteOk, RangeOk, Result, TickOk, TxnOk
 from kvstore.store import Store
@@ -254,7 +255,7 @@ class Etcd(NoShallowCopy):
         lease = id or _FIRST_LEASE + self.store.applied_index + 1
         while not id and self.store.session(session_of(lease)) is not None:
             lease += 1
-        command = SessionOpen(session_of(lease), ttl * 1000, "delete", lock_delay=0)
+        command = SessionOpen(session_of(lease), with_unit(ttl * 1000), "delete", lock_delay=0)
         accepted(self._apply(command, now))
         return LeaseGrantResponse(self.revision, lease, ttl)
 

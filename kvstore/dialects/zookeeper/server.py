@@ -64,6 +64,7 @@ from kvstore.dialects.zookeeper.values import (
     ZookeeperError,
 )
 from kvstore.dialects.zookeeper.watches import Watches, events_of
+from kvstore.durations import with_unit
 from kvstore.refusals import QuotaExceeded, Refusal, SessionExists, TxnFailed
 from kvstore.results import Applied, SessionOk, TickOk
 from kvstore.steps import Steps, complete, slices
@@ -163,7 +164,7 @@ class Zookeeper(NoShallowCopy):
         """
         least, most = limits or (2 * self.tick_time, 20 * self.tick_time)
         timeout = max(least, min(timeout, most))
-        command = SessionOpen(None, timeout, "delete", lock_delay=0)
+        command = SessionOpen(None, with_unit(timeout), "delete", lock_delay=0)
         while isinstance(result := self.store.apply(command, now=now).result, SessionExists):
             # The session ID derived from this index is already in use. Retry, because the next
             # index gives a different ID.

@@ -33,12 +33,13 @@ from typing import Any
 from attrs import evolve
 
 from kvstore.commands import Create, DeleteRange, Put, Txn
+from kvstore.durations import seconds
 from kvstore.entry import Entry
 from kvstore.refusals import Refusal
 from kvstore.results import PutOk, TxnOk
+from shoal.coordination.arguments import lifetime
 from shoal.errors import Refused
 from shoal.node.objects.manifests import IN_USE
-from shoal.parsing.durations import milliseconds
 from shoal.parsing.text import printable
 from shoal.process.run import report_if_slow
 from shoal.process.terminal import Progress
@@ -119,7 +120,7 @@ async def _with_ttls(store: Client, entries: Sequence[Entry]) -> list[Entry]:
         [each.key for each in kept if each.owner],
     )
     return [
-        entry._replace(owner="", ttl=round(1000 * ttl)) if (ttl := ttls.get(entry.owner)) else entry
+        entry._replace(owner="", ttl=seconds(ttl)) if (ttl := ttls.get(entry.owner)) else entry
         for entry in kept
     ]
 
@@ -148,7 +149,7 @@ def _put(row: Mapping[str, object]) -> Put:
             "flags": int(flags),
             "ttl": (int() | float() | None) as ttl,
         }:
-            life = None if ttl is None else milliseconds("ttl", ttl)
+            life = None if ttl is None else lifetime(ttl)
             return Put(key, base64.b64decode(text or "", validate=True), flags=flags, ttl=life)
     raise ValueError(f"not a key-value entry: {shortened(row)}")
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 from attrs import evolve
 
 from kvstore.commands import Configure, SessionClose, SessionOpen, SessionRenew
+from kvstore.durations import Milliseconds
 from kvstore.refusals import Refusal, TxnFailed
 from kvstore.results import RenewOk
 from shoal.consul.errors import ConsulError
@@ -62,9 +63,9 @@ def create(state: Draft, session: Record, ttl_min: int = 10 * SECOND) -> str:
     opened = state.apply(
         SessionOpen(
             session["ID"],
-            ttl=ttl // _MILLISECOND or None,
+            ttl=Milliseconds(ttl // _MILLISECOND) or None,
             on_end=behavior,
-            lock_delay=max(0, -(-session["LockDelay"] // _MILLISECOND)),
+            lock_delay=Milliseconds(max(0, -(-session["LockDelay"] // _MILLISECOND))),
             bindings=(node_binding(node), *(check_binding(node, check_id) for check_id in checks)),
             name=session["Name"],
         )

@@ -15,12 +15,13 @@ those changes.
 from __future__ import annotations
 
 from operator import index
-from typing import Final
+from typing import Any, Final
 
 import msgpack
 from attrs import frozen
 
 from kvstore.change import Cause, Event
+from kvstore.durations import with_unit
 from kvstore.entry import Entry
 from shoal.node.wire.framing import WireError
 
@@ -135,7 +136,7 @@ def decode_watch_response(data: bytes) -> WatchResponse:
                 "delete" if entry is None else "put",
                 key,
                 revision,
-                None if entry is None else Entry(*entry),
+                None if entry is None else _entry(entry),
                 None,
                 Cause(index(cause)),  # `Cause` would format a deeply nested value.
             )
@@ -144,3 +145,8 @@ def decode_watch_response(data: bytes) -> WatchResponse:
         return WatchResponse(tuple(events), None if place is None else Cursor(*place))
     except (ValueError, TypeError):
         raise WireError("the watch response is malformed") from None
+
+
+def _entry(fields: tuple[Any, ...]) -> Entry:
+    entry = Entry(*fields)
+    return entry if entry.ttl is None else entry._replace(ttl=with_unit(entry.ttl))

@@ -9,7 +9,7 @@ import attrs
 
 from kvstore.change import Cause, Event
 from kvstore.commands import Check, Count, Delete, Get, Put, Range, Txn
-from kvstore.entry import Record, make_entry
+from kvstore.entry import LockAndTtl, Record, make_entry
 from kvstore.refusals import (
     CasMismatch,
     CheckFailed,
@@ -84,6 +84,7 @@ def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
     `lease` is the ID of the lease that implements the key's TTL, if the key has a TTL.
     """
     owner = put.owner if isinstance(put.owner, str) else session_of(lease)
+    rare: LockAndTtl | None
     rare = (0, "", 0, owner, put.ttl if isinstance(put.ttl, int) else None) if owner else None
     value, created, version, old = put.value, revision, 1, None
     if existed := response.HasField("prev_kv"):

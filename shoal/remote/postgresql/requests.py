@@ -26,6 +26,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, TIME_MAX, Config
+from kvstore.durations import without_unit
 from kvstore.keys import first_of
 from kvstore.lanes import lanes
 from kvstore.refusals import Malformed, Refusal, TooDeep, TooLarge, TooManyOperations
@@ -204,8 +205,8 @@ def _put(put: Put) -> Op:
     if put.owner is not KEEP:
         op["owner"] = None if put.owner is None else _text("owner", put.owner)
     if put.ttl is not KEEP:
-        _require(fields.optional_fault("ttl", put.ttl, 1, TIME_MAX))
-        op["ttl"] = put.ttl
+        op["ttl"] = without_unit(put.ttl)
+        _require(fields.optional_fault("ttl", op["ttl"], 1, TIME_MAX))
     if put.force:
         op["force"] = 1
     if put.want_previous:

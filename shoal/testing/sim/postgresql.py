@@ -33,6 +33,7 @@ from kvstore.commands import (
     Tick,
     Txn,
 )
+from kvstore.durations import Milliseconds
 from kvstore.keys import first_of
 from kvstore.refusals import NoSession, Refusal
 from kvstore.results import RenewOk, Result, SessionOk
@@ -426,7 +427,7 @@ class SimulatedPostgresql(RemoteStore):
     async def open_session(self, ttl: float, name: str) -> str:
         """Grant a lease."""
         del name
-        command = SessionOpen(ttl=ceil(ttl * 1000), lock_delay=0)
+        command = SessionOpen(ttl=Milliseconds(ceil(ttl * 1000)), lock_delay=0)
         result = await self._call(
             lambda: self._schema.apply(command, self._cluster.now), self._leases, is_write=True
         )

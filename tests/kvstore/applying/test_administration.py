@@ -37,6 +37,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import FEATURE_LEVEL, Config
+from kvstore.durations import seconds
 from kvstore.errors import CompactedRevision
 from kvstore.refusals import Compacted, Denied, Future, Malformed, TooLarge, Unsupported
 from kvstore.results import CompactOk, ConfigureOk, Ok, RebaseOk, TickOk
@@ -72,7 +73,7 @@ def test_time_never_goes_back() -> None:
 
 
 def test_a_new_leader_continues_from_the_time_of_the_old_one() -> None:
-    store = made(SessionOpen("s", 2000), now=10_000)
+    store = made(SessionOpen("s", seconds(2)), now=10_000)
 
     result = done(store, Rebase(), RebaseOk, now=500_000)
 
@@ -82,7 +83,7 @@ def test_a_new_leader_continues_from_the_time_of_the_old_one() -> None:
 
 
 def test_a_leader_whose_clock_is_behind_does_not_stop_time() -> None:
-    store = made(SessionOpen("s", 2000), now=10_000)
+    store = made(SessionOpen("s", seconds(2)), now=10_000)
 
     made(Rebase(), store=store, now=5)
 
@@ -91,7 +92,7 @@ def test_a_leader_whose_clock_is_behind_does_not_stop_time() -> None:
 
 def test_a_leader_ahead_that_does_not_rebase_ends_sessions_early() -> None:
     # The driver's duty: without Rebase the clock jumps, and that is what it means.
-    store = made(SessionOpen("s", 2000), now=10_000)
+    store = made(SessionOpen("s", seconds(2)), now=10_000)
 
     assert done(store, Tick(), TickOk, now=500_000).sessions == ("s",)
 

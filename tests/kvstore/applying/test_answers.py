@@ -25,6 +25,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.refusals import Refusal, TooLarge, TxnFailed
 from kvstore.results import AnswerTooLarge, TxnOk
 from kvstore.store import Store
@@ -38,7 +39,7 @@ def filled() -> Store:
     """Return a store with answers that are too large: a few keys with large values."""
     return made(
         SessionOpen("s"),
-        *(Put(key, LARGE, ttl=1000) for key in ("a", "b", "c")),
+        *(Put(key, LARGE, ttl=seconds(1)) for key in ("a", "b", "c")),
         Lock("lock", "s", LARGE),
         now=0,
     )

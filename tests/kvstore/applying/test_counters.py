@@ -17,6 +17,7 @@ from kvstore import (
     SetQuota,
     Store,
     encode_command,
+    seconds,
 )
 from kvstore.codec import codec
 from kvstore.testing import NaiveStore
@@ -30,7 +31,7 @@ def test_a_counter_starts_at_zero_and_keeps_its_ttl(make):
     store = make(LEVEL_3)
 
     first = store.apply(Increment("n"), now=0).result
-    store.apply(Put("n", b" +40\n", ttl=1000), now=0)
+    store.apply(Put("n", b" +40\n", ttl=seconds(1)), now=0)
     second = store.apply(Increment("n", -42), now=0).result
 
     assert (first.entry.value, second.entry.value, second.entry.ttl) == (b"1", b"-2", 1000)

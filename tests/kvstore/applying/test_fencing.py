@@ -24,6 +24,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.refusals import NoSession, TxnFailed
 from kvstore.results import LockOk, PutOk, RenewOk, SessionOk
 from kvstore.snapshots.snapshot import SnapshotReader
@@ -59,7 +60,7 @@ def test_each_holder_has_a_greater_token_than_all_before(end: str) -> None:
     tokens = []
     for number in range(4):
         now = number * 100_000
-        opened = SessionOpen(ttl=5_000, on_end=on_end, lock_delay=0, bindings=("node:a",))  # type: ignore[arg-type]
+        opened = SessionOpen(ttl=seconds(5), on_end=on_end, lock_delay=0, bindings=("node:a",))  # type: ignore[arg-type]
         session = done(store, opened, SessionOk, now=now).session.id
         tokens.append(done(store, Lock("job", session), LockOk, now=now).fencing.revision)
         # The holder keeps its token while it holds the lock.
@@ -88,7 +89,7 @@ def test_a_store_of_an_earlier_release_continues_above_its_previous_fencing_toke
 
 
 def test_an_expired_session_acquires_nothing_before_the_next_tick() -> None:
-    store = made(SessionOpen("late", ttl=5_000), SessionOpen("other"), Put("k"), now=0)
+    store = made(SessionOpen("late", ttl=seconds(5)), SessionOpen("other"), Put("k"), now=0)
 
     for command in (
         Lock("job", "late"),
@@ -103,7 +104,7 @@ def test_an_expired_session_acquires_nothing_before_the_next_tick() -> None:
 
 
 def test_a_session_that_is_renewed_before_a_tick_came_continues() -> None:
-    store = made(SessionOpen("late", ttl=5_000), Lock("job", "late"), now=0)
+    store = made(SessionOpen("late", ttl=seconds(5)), Lock("job", "late"), now=0)
 
     done(store, SessionRenew(("late",)), RenewOk, now=9_000)
     made(Tick(), store=store, now=9_001)

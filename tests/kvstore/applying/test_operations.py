@@ -23,6 +23,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import KEY_SIZE_LIMIT, Config
+from kvstore.durations import Milliseconds
 from kvstore.entry import Entry
 from kvstore.refusals import (
     CasMismatch,
@@ -149,13 +150,13 @@ def test_a_key_keeps_its_owner_until_a_write_names_another() -> None:
 
 
 def test_naming_the_same_owner_and_ttl_changes_nothing() -> None:
-    store = made(SessionOpen("s"), Put("a", owner="s", ttl=9))
+    store = made(SessionOpen("s"), Put("a", owner="s", ttl=Milliseconds(9)))
 
-    assert store.apply(Put("a", owner="s", ttl=9)).changed is False
+    assert store.apply(Put("a", owner="s", ttl=Milliseconds(9))).changed is False
 
 
 def test_a_ttl_counts_from_the_last_write() -> None:
-    store = made(Put("a", ttl=100), now=1000)
+    store = made(Put("a", ttl=Milliseconds(100)), now=1000)
 
     assert done(store, Put("a", b"1"), PutOk, now=1050).entry.expires == 1150
     assert done(store, Put("a", b"1"), PutOk, now=1060).expires == 1160
@@ -181,7 +182,7 @@ def test_a_session_holds_a_bounded_number_of_keys() -> None:
 
 
 def test_creating_needs_an_absent_key() -> None:
-    store = made(SessionOpen("s"), Create("a", b"1", 7, owner="s", ttl=50), now=1000)
+    store = made(SessionOpen("s"), Create("a", b"1", 7, owner="s", ttl=Milliseconds(50)), now=1000)
 
     result = refused(store, Create("a", b"2"), Exists)
 
@@ -256,7 +257,7 @@ def test_a_range_of_nothing_moves_nothing() -> None:
 
 
 def test_touching_restarts_a_ttl_without_a_revision() -> None:
-    store = made(Put("a", ttl=100), Put("b"), now=1000)
+    store = made(Put("a", ttl=Milliseconds(100)), Put("b"), now=1000)
 
     applied = store.apply(Touch(("a", "a", "b", "absent")), now=1030)
 
@@ -353,7 +354,9 @@ def test_only_the_holder_can_unlock() -> None:
 
 
 def test_a_lock_whose_holder_ended_waits_for_its_delay() -> None:
-    store = made(SessionOpen("s", lock_delay=500), SessionOpen("t"), Lock("a", "s"), now=1000)
+    store = made(
+        SessionOpen("s", lock_delay=Milliseconds(500)), SessionOpen("t"), Lock("a", "s"), now=1000
+    )
     made(SessionClose("s"), store=store, now=1100)
 
     refusal = refused(store, Lock("a", "t"), Delayed, now=1300)
@@ -371,7 +374,7 @@ def test_a_locked_key_that_is_deleted_is_free() -> None:
 
 
 def test_a_ttl_continues_through_locking_and_unlocking() -> None:
-    store = made(SessionOpen("s"), Put("a", ttl=100), now=1000)
+    store = made(SessionOpen("s"), Put("a", ttl=Milliseconds(100)), now=1000)
 
     assert done(store, Lock("a", "s"), LockOk, now=1010).entry.expires == 1110
     assert done(store, Unlock("a", "s"), UnlockOk, now=1020).entry.expires == 1120
@@ -400,7 +403,7 @@ WRONG: Any = object()
         (Put("a", cas=2**63), "cas"),
         (Put("a", if_version="1"), "if_version"),  # type: ignore[arg-type]
         (Put("a", ttl=0), "ttl"),
-        (Put("a", ttl=1.5), "ttl"),  # type: ignore[arg-type]
+        (Put("a", ttl="1"), "ttl"),  # type: ignore[arg-type]
         (Put("a", owner=5), "owner"),  # type: ignore[arg-type]
         (Create("a", b"", "f"), "flags"),  # type: ignore[arg-type]
         (Create("a", None), "value"),  # type: ignore[arg-type]
@@ -472,4 +475,4 @@ def test_a_malformed_operation_in_a_transaction_is_refused_with_its_position() -
 
 
 def test_the_longest_key_and_the_largest_numbers_fit() -> None:
-    made(Put("k" * 1024, flags=2**64 - 1), Put("ä" * 512, ttl=2**63 - 1))
+    made(Put("k" * 1024, flags=2**64 - 1), Put("ä" * 512, ttl=Milliseconds(2**63 - 1)))

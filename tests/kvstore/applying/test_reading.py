@@ -26,6 +26,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.refusals import Compacted, Denied, Future, Malformed
 from kvstore.results import CountOk, GetOk, KeysOk, RangeOk, TxnOk
 from kvstore.store import Store
@@ -67,7 +68,9 @@ def test_a_key_is_read_with_its_index() -> None:
 
 
 def test_a_key_is_read_as_it_was() -> None:
-    store = made(Put("a", b"1"), Put("b"), Put("a", b"2", ttl=5), Delete("a"), Put("a", b"3"))
+    store = made(
+        Put("a", b"1"), Put("b"), Put("a", b"2", ttl=Milliseconds(5)), Delete("a"), Put("a", b"3")
+    )
 
     seen = [done(store, Get("a", revision), GetOk).entry for revision in range(6)]
 
@@ -205,7 +208,7 @@ def test_deletions_before_the_compaction_floor_cannot_be_reported() -> None:
 
 
 def test_expiring_keys_report_their_deadline() -> None:
-    store = made(Put("a", ttl=10), Put("b"), now=100)
+    store = made(Put("a", ttl=Milliseconds(10)), Put("b"), now=100)
 
     entries = done(store, Range(""), RangeOk).entries
 

@@ -20,6 +20,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, seconds
 from kvstore.refusals import BadTtl, Malformed, SessionExists, TooLarge
 from kvstore.results import CloseOk, RenewOk, SessionOk, TickOk
 from kvstore.state.sessions import Session
@@ -29,7 +30,9 @@ from tests.kvstore.driving import done, keys, made, refused
 
 def test_a_session_is_reported_as_it_was_asked_for() -> None:
     store = Store()
-    command = SessionOpen("s", 10_000, "delete", 70_000, ("node:web-1",), "web", (("k", "v"),))
+    command = SessionOpen(
+        "s", seconds(10), "delete", seconds(70), ("node:web-1",), "web", (("k", "v"),)
+    )
 
     result = done(store, command, SessionOk, now=500)
 
@@ -60,21 +63,21 @@ def test_an_id_that_is_taken_is_refused() -> None:
 def test_a_ttl_out_of_range_is_refused_with_the_range() -> None:
     store = Store(Config(session_ttl_min=100, session_ttl_max=200))
 
-    refusal = refused(store, SessionOpen(ttl=99), BadTtl)
+    refusal = refused(store, SessionOpen(ttl=Milliseconds(99)), BadTtl)
 
     assert (refusal.ttl, refusal.minimum, refusal.maximum) == (99, 100, 200)
-    refused(store, SessionOpen(ttl=201), BadTtl)
-    made(SessionOpen(ttl=100), SessionOpen(ttl=200), store=store)
+    refused(store, SessionOpen(ttl=Milliseconds(201)), BadTtl)
+    made(SessionOpen(ttl=Milliseconds(100)), SessionOpen(ttl=Milliseconds(200)), store=store)
 
 
 def test_a_session_lasts_its_ttl_times_the_grace() -> None:
     store = Store(Config(session_grace=2))
 
-    assert done(store, SessionOpen("s", 1000), SessionOk, now=100).deadline == 2100
+    assert done(store, SessionOpen("s", seconds(1)), SessionOk, now=100).deadline == 2100
 
 
 def test_one_renewal_restarts_the_ttl_of_many_sessions() -> None:
-    store = made(SessionOpen("s", 1000), SessionOpen("t"), now=0)
+    store = made(SessionOpen("s", seconds(1)), SessionOpen("t"), now=0)
 
     applied = store.apply(SessionRenew(("s", "gone", "t", "s")), now=700)
 
@@ -145,7 +148,9 @@ def test_a_session_without_delay_leaves_none() -> None:
 
 
 def test_the_longer_of_two_delays_counts() -> None:
-    store = made(SessionOpen("s", lock_delay=10_000), SessionOpen("t", lock_delay=1_000), now=0)
+    store = made(
+        SessionOpen("s", lock_delay=seconds(10)), SessionOpen("t", lock_delay=seconds(1)), now=0
+    )
     made(Lock("a", "s"), SessionClose("s"), store=store, now=0)
     made(Lock("a", "t"), store=store, now=10_000)
     made(SessionClose("t"), store=store, now=10_000)
@@ -194,8 +199,14 @@ def test_a_key_of_two_sessions_that_end_together_changes_once() -> None:
 
 
 def test_a_tick_expires_only_items_that_are_due() -> None:
-    store = made(SessionOpen("s", 1000), SessionOpen("t", 2000), now=0)
-    made(Put("owned", owner="s"), Put("a", ttl=500), Put("b", ttl=5000), store=store, now=0)
+    store = made(SessionOpen("s", seconds(1)), SessionOpen("t", seconds(2)), now=0)
+    made(
+        Put("owned", owner="s"),
+        Put("a", ttl=Milliseconds(500)),
+        Put("b", ttl=seconds(5)),
+        store=store,
+        now=0,
+    )
 
     assert done(store, Tick(), TickOk, now=499) == TickOk((), 0, False)
     applied = store.apply(Tick(), now=1000)
@@ -210,7 +221,7 @@ def test_a_tick_expires_only_items_that_are_due() -> None:
 
 
 def test_a_stale_or_repeated_tick_changes_nothing() -> None:
-    store = made(SessionOpen("s", 1000), SessionRenew(("s",)), now=0)
+    store = made(SessionOpen("s", seconds(1)), SessionRenew(("s",)), now=0)
     made(SessionRenew(("s",)), store=store, now=800)
 
     assert done(store, Tick(), TickOk, now=1000).sessions == ()
@@ -219,7 +230,7 @@ def test_a_stale_or_repeated_tick_changes_nothing() -> None:
 
 
 def test_a_renewed_key_outlives_its_first_deadline() -> None:
-    store = made(Put("a", ttl=100), now=0)
+    store = made(Put("a", ttl=Milliseconds(100)), now=0)
     made(Touch(("a",)), store=store, now=90)
 
     assert done(store, Tick(), TickOk, now=100).keys == 0
@@ -227,8 +238,8 @@ def test_a_renewed_key_outlives_its_first_deadline() -> None:
 
 
 def test_a_tick_does_a_bounded_part_and_reports_that_there_is_more() -> None:
-    store = made(*(SessionOpen(f"s{number}", 1000) for number in range(3)), now=0)
-    made(*(Put(f"k{number}", ttl=1000) for number in range(3)), store=store, now=0)
+    store = made(*(SessionOpen(f"s{number}", seconds(1)) for number in range(3)), now=0)
+    made(*(Put(f"k{number}", ttl=seconds(1)) for number in range(3)), store=store, now=0)
 
     told = [done(store, Tick(2), TickOk, now=1000) for _ in range(4)]
 
@@ -241,7 +252,7 @@ def test_a_tick_does_a_bounded_part_and_reports_that_there_is_more() -> None:
 
 
 def test_a_session_with_more_keys_than_a_tick_may_take_ends_whole() -> None:
-    store = made(SessionOpen("s", 1000), SessionOpen("t", 1000), now=0)
+    store = made(SessionOpen("s", seconds(1)), SessionOpen("t", seconds(1)), now=0)
     made(*(Put(f"k{number}", owner="s") for number in range(5)), store=store, now=0)
 
     first = done(store, Tick(2), TickOk, now=1000)
@@ -251,7 +262,7 @@ def test_a_session_with_more_keys_than_a_tick_may_take_ends_whole() -> None:
 
 
 def test_a_session_that_does_not_fit_waits_for_the_next_tick() -> None:
-    store = made(SessionOpen("s", 1000), SessionOpen("t", 1000), now=0)
+    store = made(SessionOpen("s", seconds(1)), SessionOpen("t", seconds(1)), now=0)
     made(*(Put(f"k{number}", owner="t") for number in range(5)), store=store, now=0)
 
     assert done(store, Tick(3), TickOk, now=1000).sessions == ("s",)
@@ -260,8 +271,8 @@ def test_a_session_that_does_not_fit_waits_for_the_next_tick() -> None:
 
 def test_sessions_of_one_tick_end_in_the_order_of_their_ids() -> None:
     store = Store()
-    made(SessionOpen("b", 1000), store=store, now=0)
-    made(SessionOpen("a", 2000), store=store, now=0)
+    made(SessionOpen("b", seconds(1)), store=store, now=0)
+    made(SessionOpen("a", seconds(2)), store=store, now=0)
     made(Put("kb", owner="b"), Put("ka", owner="a"), store=store)
 
     applied = store.apply(Tick(), now=3000)
@@ -280,7 +291,7 @@ def test_ended_delays_are_forgotten_in_time() -> None:
 
 
 def test_time_continues_in_a_transaction_s_index_too() -> None:
-    store = made(Put("a", ttl=10), Txn((), (Touch(("a",)),)), now=100)
+    store = made(Put("a", ttl=Milliseconds(10)), Txn((), (Touch(("a",)),)), now=100)
 
     assert store.next_deadline == 110
 
@@ -298,7 +309,7 @@ WRONG: Any = object()
         (SessionOpen(ttl="1"), "ttl"),  # type: ignore[arg-type]
         (SessionOpen(on_end="keep"), "on_end"),  # type: ignore[arg-type]
         (SessionOpen(on_end=WRONG), "on_end"),
-        (SessionOpen(lock_delay=-1), "lock_delay"),
+        (SessionOpen(lock_delay=Milliseconds(-1)), "lock_delay"),
         (SessionOpen(bindings="node:x"), "bindings"),  # type: ignore[arg-type]
         (SessionOpen(name=b"x"), "name"),  # type: ignore[arg-type]
         (SessionOpen(meta={"a": "b"}), "meta"),  # type: ignore[arg-type]

@@ -24,6 +24,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.refusals import (
     Refusal,
     TooDeep,
@@ -144,14 +145,14 @@ def test_the_first_refusal_can_be_enough() -> None:
 
 
 def test_a_failed_transaction_leaves_keys_order_sessions_and_deadlines_alone() -> None:
-    store = made(SessionOpen("s"), Put("a", ttl=50), Put("b"), Lock("c", "s"), now=0)
+    store = made(SessionOpen("s"), Put("a", ttl=Milliseconds(50)), Put("b"), Lock("c", "s"), now=0)
 
     refused(
         store,
         Txn(
             (),
             (
-                Put("a", b"x", ttl=99),
+                Put("a", b"x", ttl=Milliseconds(99)),
                 Delete("b"),
                 Put("new"),
                 Delete("new"),
@@ -237,7 +238,10 @@ def test_a_key_created_and_changed_is_at_version_one() -> None:
 
 
 def test_ttls_begin_when_the_transaction_is_done() -> None:
-    store = made(Txn((), (Put("a", ttl=50), Put("b", ttl=60), Delete("b"))), now=100)
+    store = made(
+        Txn((), (Put("a", ttl=Milliseconds(50)), Put("b", ttl=Milliseconds(60)), Delete("b"))),
+        now=100,
+    )
 
     assert store.next_deadline == 150
     made(Txn((), (Put("a", ttl=None),)), store=store)

@@ -32,6 +32,7 @@ from kvstore.dialects.zookeeper.values import (
     Stat,
     ZookeeperError,
 )
+from kvstore.durations import seconds
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
 
@@ -496,7 +497,7 @@ def test_keys_written_outside_the_dialect_are_read_leniently(
     zookeeper: Zookeeper, session: ZookeeperSession
 ) -> None:
     store = zookeeper.store
-    store.apply(SessionOpen("b0f1-uuid", ttl=4_000), now=0)
+    store.apply(SessionOpen("b0f1-uuid", ttl=seconds(4)), now=0)
     store.apply(Put("/theirs", b"1", owner="b0f1-uuid"))
     store.apply(Put("//odd", b"no birth"))
     store.apply(Put("/odd", b"2"))

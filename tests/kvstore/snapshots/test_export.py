@@ -27,6 +27,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.errors import CompactedRevision, DecodeError, FutureRevision
 from kvstore.snapshots import export, snapshot
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
@@ -260,7 +261,7 @@ def test_deadlines_of_many_keys_are_found_by_walking_the_keys(
 ) -> None:
     store = busy_store()
     for name in ("web/c", "web/d", "a"):
-        store.apply(Put(name, ttl=10_000))
+        store.apply(Put(name, ttl=seconds(10)))
     whole, digest = taken(store), store.digest()
 
     monkeypatch.setattr(export, "SORTED_MAX", 1)

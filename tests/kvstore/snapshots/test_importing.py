@@ -22,6 +22,7 @@ from kvstore.commands import (
     SetQuota,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.errors import ImportRefused
 from kvstore.snapshots.export import SECTIONS
 from kvstore.store import Store
@@ -321,7 +322,7 @@ def pair() -> tuple[Store, Store, int]:
         Put("web/a", b"3"),
         Put("web/a", b"4"),
         Put("web/b", b"5"),
-        Put("fresh", b"1", ttl=9000),
+        Put("fresh", b"1", ttl=seconds(9)),
         Delete("jobs/0000000000"),
         Delete("back"),
         Put("back", b"3"),

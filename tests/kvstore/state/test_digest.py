@@ -24,6 +24,7 @@ from kvstore.commands import (
     Touch,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.state import digest
 from kvstore.store import Store
 from tests.kvstore.driving import made
@@ -53,7 +54,7 @@ def test_a_digest_is_the_same_whenever_it_was_asked_for_before(seed: int) -> Non
     [
         Put("a", b"2"),
         Put("a", flags=1),
-        Put("a", ttl=5),
+        Put("a", ttl=Milliseconds(5)),
         Delete("a"),
         DeleteRange(""),
         Lock("a", "s"),
@@ -68,8 +69,8 @@ def test_a_digest_is_the_same_whenever_it_was_asked_for_before(seed: int) -> Non
     ],
 )
 def test_any_difference_in_state_changes_the_digest(command: Command) -> None:
-    one = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=50), now=0)
-    other = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=50), now=0)
+    one = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=Milliseconds(50)), now=0)
+    other = made(SessionOpen("s"), Put("a", b"1"), Put("t", ttl=Milliseconds(50)), now=0)
 
     one.apply(command, now=10)
     other.apply(Noop(), now=10)

@@ -8,6 +8,7 @@ import pytest
 
 from kvstore.change import NEW, OLD, REVISION
 from kvstore.commands import Delete, Lock, Put, SessionOpen, SetQuota
+from kvstore.durations import seconds
 from kvstore.entry import CREATE_REVISION, LOCK_AND_TTL, MOD_REVISION, SEQUENCE, VERSION
 from kvstore.state.invariants import check_invariants
 from kvstore.state.state import State
@@ -18,8 +19,8 @@ def sound() -> State:
     """Return a state with something in every part."""
     return made(
         SetQuota("d/", 10),
-        SessionOpen("s", ttl=5_000),
-        Put("d/a", b"1", ttl=9_000),
+        SessionOpen("s", ttl=seconds(5)),
+        Put("d/a", b"1", ttl=seconds(9)),
         Put("d/a", b"2"),
         Put("d/b", owner="s"),
         Lock("e", "s"),

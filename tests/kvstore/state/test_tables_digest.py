@@ -16,7 +16,7 @@ def exported_digest(store):
 def test_the_digest_equals_that_of_the_exported_rows(seed):
     rng, store = Random(seed), kv.Store()
     for now in range(0, 40_000, 100):
-        name, ttl = f"n{rng.randrange(16)}", rng.choice([None, 10_000, 20_000])
+        name, ttl = f"n{rng.randrange(16)}", rng.choice([None, kv.seconds(10), kv.seconds(20)])
         commands = [
             kv.Put(name, b"%d" % now, ttl=ttl),
             kv.Create(f"{name}/", sequence="counter"),

@@ -44,6 +44,7 @@ from kvstore.commands import (
     Unknown,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds, seconds
 from kvstore.entry import Entry
 from kvstore.errors import StaleIndex
 from kvstore.refusals import (
@@ -102,7 +103,13 @@ def test_an_index_must_rise(store: Any, index: int) -> None:
 
 def test_the_state_can_be_looked_at(store: Any) -> None:
     do(store, Rebase(), now=5_000)
-    do(store, SessionOpen("s", 2_000, lock_delay=700), Lock("a", "s"), SessionOpen("t"), now=5_100)
+    do(
+        store,
+        SessionOpen("s", seconds(2), lock_delay=Milliseconds(700)),
+        Lock("a", "s"),
+        SessionOpen("t"),
+        now=5_100,
+    )
     do(store, SessionClose("s"), Put("b"), Compact(3))
 
     assert (store.clock, store.clock_offset) == (100, -5_000)
@@ -110,7 +117,7 @@ def test_the_state_can_be_looked_at(store: Any) -> None:
     assert [session.id for session in store.sessions()] == ["t"]
     assert (store.session_deadline("t"), store.session_deadline("s")) == (None, None)
     assert (store.lock_delay("a"), store.lock_delay("b")) == (800, None)
-    do(store, SessionOpen("s", 2_000))
+    do(store, SessionOpen("s", seconds(2)))
     assert store.session_deadline("s") == 2_100
     do(store, Noop(), now=5_800)
     assert store.lock_delay("a") is None
@@ -138,7 +145,7 @@ def test_a_directory_counts_the_names_it_gave(store: Any) -> None:
 
 
 def test_a_new_proposer_lets_time_continue_from_where_it_is(store: Any) -> None:
-    do(store, Put("a", ttl=100), now=1_000)
+    do(store, Put("a", ttl=Milliseconds(100)), now=1_000)
 
     assert do(store, Rebase(), now=50) == RebaseOk(950)
     assert do(store, Tick(), now=149) == TickOk((), 0, False)
@@ -241,7 +248,7 @@ def test_a_directory_that_is_deleted_as_a_whole_gives_no_name_again(store: Any) 
 
 
 def test_a_key_with_a_ttl_is_deleted_by_the_first_tick_after_it(store: Any) -> None:
-    written = store.apply(Put("a", ttl=100), now=1_000).result
+    written = store.apply(Put("a", ttl=Milliseconds(100)), now=1_000).result
     do(store, Put("b"))
 
     assert (written.expires, written.entry.ttl, store.next_deadline) == (1_100, 100, 1_100)
@@ -269,7 +276,7 @@ def test_every_quota_above_a_key_applies(store: Any) -> None:
 def test_each_session_that_ends_has_a_revision_where_they_are_counted(store: Any) -> None:
     do(store, Configure(Config(feature_level=2, counted_from=1)))
     for name in ("t", "s"):
-        do(store, SessionOpen(name, 2_000, "delete"), Put(name, owner=name), now=0)
+        do(store, SessionOpen(name, seconds(2), "delete"), Put(name, owner=name), now=0)
     assert store.next_deadline == 2_000
 
     applied = store.apply(Tick(), now=2_000)

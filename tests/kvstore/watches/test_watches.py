@@ -28,6 +28,7 @@ from kvstore.commands import (
     Unlock,
 )
 from kvstore.config import Config
+from kvstore.durations import Milliseconds
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
 from kvstore.results import GetOk, RangeOk
 from kvstore.store import Store
@@ -223,7 +224,7 @@ def test_causes_are_reported() -> None:
     watch = rig.watch(prefix="")
 
     rig.do(SessionOpen("s"), Lock("l", "s"), Unlock("l", "s"), Lock("l", "s"), SessionClose("s"))
-    rig.do(Put("t", ttl=5), now=10)
+    rig.do(Put("t", ttl=Milliseconds(5)), now=10)
     rig.do(Tick(), DeleteRange(""), now=20)
 
     causes = [event.cause for event in rig.batch(watch).events]

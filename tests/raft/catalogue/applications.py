@@ -353,7 +353,7 @@ class RestoreKeepsRows(Bank):
 _NAMES = KEYS.map(bytes.decode)
 _WRITES = st.one_of(
     st.builds(kvstore.Put, _NAMES, KEYS),
-    st.builds(kvstore.Put, _NAMES, KEYS, ttl=st.just(3000)),
+    st.builds(kvstore.Put, _NAMES, KEYS, ttl=st.just(kvstore.seconds(3))),
     st.builds(kvstore.Delete, _NAMES),
 )
 correct(

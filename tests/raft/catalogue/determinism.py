@@ -27,8 +27,8 @@ def cases():
     yield "Values", Values, [b"set a 1", b"set a 2"], [b"get a"], ()
     yield "Range", Range, [b'["put", "x", "1"]', b'["split", "m", ["n1"]]'], [b"x"], ()
     writes = (
-        kv.Put("a", b"1", ttl=3000),
-        kv.SessionOpen("s", ttl=10_000),
+        kv.Put("a", b"1", ttl=kv.seconds(3)),
+        kv.SessionOpen("s", ttl=kv.seconds(10)),
         kv.Lock("b", "s"),
         kv.Delete("a"),
     )

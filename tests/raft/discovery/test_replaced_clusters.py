@@ -172,7 +172,7 @@ def test_advanced_backups_repeat_no_session_or_fencing_token():
     backup, sessions, tokens = backup_of(original), [], []
     for _ in range(3):
         restored = start(backup)
-        sessions.append(call(restored, kv.SessionOpen(ttl=60_000)).session.id)
+        sessions.append(call(restored, kv.SessionOpen(ttl=kv.seconds(60))).session.id)
         tokens.append(call(restored, kv.Lock("lock", sessions[-1])).fencing.revision)
         backup = advance_backup(older, past=backup)
 

@@ -105,7 +105,7 @@ def test_each_application_expires_at_its_own_deadline():
     server = Server(both := Extended(kv.Replica(), Alarm()))
     both.watches.watch(kv.WatchSpec(prefix="", actor=kv.UNRESTRICTED), 0)
     assert server.call(for_extension(b"3")) == b"2"
-    server.store(kv.Put("k", b"", ttl=1000))
+    server.store(kv.Put("k", b"", ttl=kv.seconds(1)))
     server.run(2)
     assert (both.store.get("k"), both.extension.calls) == (None, [2])
     server.run(2)
@@ -117,7 +117,7 @@ def test_each_application_expires_at_its_own_deadline():
 @pytest.mark.parametrize("make", [Alarm, Notes])
 def test_a_restored_backup_reaches_both(make):
     server = Server(Extended(kv.Replica(), make()))
-    session = server.store(kv.SessionOpen(ttl=60_000)).session.id
+    session = server.store(kv.SessionOpen(ttl=kv.seconds(60))).session.id
     server = Server(Extended(kv.Replica(), make()), initial_state=server.machine.applier.backup())
 
     assert server.store(kv.SessionRenew((session,))).missing == (session,)
@@ -311,7 +311,7 @@ def mirrored(**options):
 def test_one_entry_changes_both_states():
     server = Server(both := mirrored())
     both.watches.watch(kv.WatchSpec(key="n", actor=kv.UNRESTRICTED), 0)
-    session = server.store(kv.SessionOpen(ttl=5000)).session.id
+    session = server.store(kv.SessionOpen(ttl=kv.seconds(5))).session.id
     server.call(for_extension(b"1"))
     server.run(2)
     server.store(kv.Increment("n"))
@@ -391,7 +391,7 @@ def test_replicas_whose_extension_writes_keys_agree_under_faults(scenario):
     play(scenario, Cluster(mirrored, seed=1))
 
 
-COMMANDS = [for_extension(b"1"), kv.encode_command(kv.Put("k", b"v", ttl=1000))]
+COMMANDS = [for_extension(b"1"), kv.encode_command(kv.Put("k", b"v", ttl=kv.seconds(1)))]
 
 
 @pytest.mark.simulation

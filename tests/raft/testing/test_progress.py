@@ -69,7 +69,7 @@ def test_a_group_with_pending_work_need_not_sleep(work) -> None:
     made.start(3)
     made.elect("n1")
     if work == "timer":
-        made.call("n1", "submit", kv.encode_command(kv.Put("a", b"", ttl=8_000)))
+        made.call("n1", "submit", kv.encode_command(kv.Put("a", b"", ttl=kv.seconds(8))))
     else:  # The leader never receives the command, which waits for its timeout.
         route = made.route
 

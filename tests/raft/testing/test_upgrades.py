@@ -122,7 +122,7 @@ class PickledJobs(Jobs):
 
 
 FOR_EXTENSION = [*map(for_extension, AMOUNTS)]
-PUT = kv.encode_command(kv.Put("key", b"value", ttl=3000))
+PUT = kv.encode_command(kv.Put("key", b"value", ttl=kv.seconds(3)))
 MISTAKES = {
     "range": (
         (extended(Total), extended(capped((1, 2), 2)), FOR_EXTENSION),

@@ -83,7 +83,7 @@ def node():
             with queue.take():
                 pass
         for command in (
-            kv.SessionOpen("s", ttl=60_000, on_end="delete", bindings=("host",)),
+            kv.SessionOpen("s", ttl=kv.seconds(60), on_end="delete", bindings=("host",)),
             kv.Lock("held", "s"),
             kv.Put("owned", b"", owner="s", flags=7),
             kv.Create("ticket-", sequence="tickets"),
@@ -98,7 +98,7 @@ def node():
             kv.Configure(kv.Config(value_size_max=1000)),
             kv.Put("large", bytes(1001)),
             kv.Invalidate(("host",)),
-            kv.SessionOpen("kept", ttl=60_000),
+            kv.SessionOpen("kept", ttl=kv.seconds(60)),
         ):
             with suppress(shoal.ShoalError):
                 store.execute(command)
@@ -129,7 +129,7 @@ def queue():
             "jobs/e",
         )
         for command in (
-            kv.SessionOpen("s", ttl=60_000),
+            kv.SessionOpen("s", ttl=kv.seconds(60)),
             claim(9),
             *(kv.Put(f"q/{key}", key.encode()) for key in (*keys, f"later/{1:016}/jobs/nested")),
             claim(9, session="missing"),

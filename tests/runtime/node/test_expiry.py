@@ -8,6 +8,7 @@ import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Txn
+from kvstore.durations import Milliseconds
 from raft import Config, Configuration, Persist, Role, SendMessage
 from raft.sessions import Register, encode_request
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -30,7 +31,9 @@ class Pair:
         self.deliver()
         self.old.campaign(0.0)
         self.run(1.0)
-        self.old.machine.propose_internal(encode_command(Put("key", b"", ttl=60_000)), self.now)
+        self.old.machine.propose_internal(
+            encode_command(Put("key", b"", ttl=Milliseconds(60_000))), self.now
+        )
         self.run(1.0)
         self.old.transfer("n2", self.now)
         while self.new.raft.role is not Role.LEADER:
@@ -105,7 +108,10 @@ def test_a_tick_that_leaves_expired_keys_is_followed_at_once() -> None:
 
     run_until(3.0)
     for start in range(0, 4000, 100):
-        puts = tuple(Put(f"key/{number}", b"", ttl=1000) for number in range(start, start + 100))
+        puts = tuple(
+            Put(f"key/{number}", b"", ttl=Milliseconds(1000))
+            for number in range(start, start + 100)
+        )
         store.propose(Txn(then=puts), 3.0)
     run_until(3.9)
     assert store.replica.store.count("") == 4000

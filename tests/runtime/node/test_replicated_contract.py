@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Get, Put, SessionOpen
+from kvstore.durations import seconds
 from raft import Config, Configuration, Persist, RaftError
 from raft.messages import (
     AppendEntries,
@@ -111,7 +112,7 @@ REQUESTS = [
     encode_request(Register()),
     *(encode_request(Command(session, serial, 1, PUT)) for session in (4, 5) for serial in (1, 2)),
     *(
-        encode_request(Command(session, 3, 1, encode_command(SessionOpen(ttl=2000))))
+        encode_request(Command(session, 3, 1, encode_command(SessionOpen(ttl=seconds(2)))))
         for session in (4, 5)
     ),
     encode_request(Command(4, 4, 1, b"noise")),

@@ -13,6 +13,7 @@ import pytest
 
 from kvstore.codec.codec import decode_result, encode_command
 from kvstore.commands import Get, Put, Range, Rebase
+from kvstore.durations import Milliseconds, seconds
 from kvstore.results import GetOk, PutOk
 from raft import (
     Config,
@@ -340,7 +341,7 @@ def test_a_server_restarts_from_its_snapshot() -> None:
 def test_the_leader_expires_keys() -> None:
     alone = Alone().led()
     alone.now = 1.0
-    alone.execute(alone.session().command(encode_command(Put("brief", b"", ttl=2000)))[1])
+    alone.execute(alone.session().command(encode_command(Put("brief", b"", ttl=seconds(2))))[1])
     alone.machine.unreachable("nobody", alone.now)  # any input
 
     due = 3.0
@@ -498,7 +499,7 @@ def test_a_snapshot_of_a_later_version_is_rejected() -> None:
 def test_the_same_entries_make_the_same_bytes() -> None:
     first, second = registered(), registered()
     for replica in (first, second):
-        replica.apply(2, command(encode_command(Put("a", b"1", ttl=100)), 1))
+        replica.apply(2, command(encode_command(Put("a", b"1", ttl=Milliseconds(100))), 1))
 
     assert first.snapshot() == second.snapshot()
 

@@ -64,7 +64,7 @@ def test_a_large_deletion_is_atomic_and_costs_no_lock_or_leadership(longest, way
 
         async with shoal.connect(URL) as client, client.lock("report", ttl=15) as hold:
             await client.put("other", b"")
-            await client._backend.write(kvstore.SessionOpen("s", ttl=600_000))
+            await client._backend.write(kvstore.SessionOpen("s", ttl=kvstore.seconds(600)))
             await fill(client, owner="s")
             await asyncio.sleep(1)
             tasks = [asyncio.create_task(each()) for each in (observe, scrape)]
@@ -111,7 +111,7 @@ def test_no_periodic_task_completes_a_large_deletion(longest, monkeypatch):
 
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))
-        await leader._backend.write(kvstore.SessionOpen("s", ttl=3_600_000))
+        await leader._backend.write(kvstore.SessionOpen("s", ttl=kvstore.seconds(3600)))
         await fill(leader, f"{RECIPE_KEYS.prefix}old/", owner="s")
         await leader._backend.write(kvstore.SessionClose("s"))
 
@@ -155,7 +155,7 @@ def test_expiry_speeds_up_over_a_long_round_trip(monkeypatch):
 
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))
-        await fill(leader, ttl=5000)
+        await fill(leader, ttl=kvstore.seconds(5))
         cluster._world.network.conditions(latency=(0.025, 0.025))
         await asyncio.sleep(6.5)  # 75 entries, one for each round trip, would take 4 s
         assert not await leader.keys("old/")

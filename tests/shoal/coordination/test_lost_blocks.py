@@ -142,26 +142,14 @@ def test_a_block_that_blocks_the_loop_beyond_the_expiry_logs_an_error(caplog):
     assert len(logged(caplog, logging.ERROR)) == 1
 
 
-@pytest.mark.parametrize(
-    "call",
-    [
-        lambda store: store.execute(kv.Put("a", ttl=30)),
-        lambda store: store.execute(kv.Create("a", ttl=30)),
-        lambda store: store.execute(kv.SessionOpen(ttl=30)),
-        lambda store: store.execute(kv.Txn(otherwise=(kv.Txn(then=(kv.Put("a", ttl=30),)),))),
-    ],
-)
-def test_the_first_ttl_under_a_second_in_a_command_logs_a_warning(caplog, call):
+def test_a_method_refuses_the_ttl_of_a_command():
     async def test(_, store):
-        await store.put("b", b"", ttl=0.5)
-        await store.transact(shoal.txn.put("b", b"", ttl=0.5))
-        await store.execute(kv.Txn(then=(kv.Put("c", ttl=1000), kv.Put("d"), kv.Get("d"))))
-        assert not logged(caplog, logging.WARNING)
-        await call(store)
-        await call(store)
+        with pytest.raises(TypeError, match=r"in seconds.*pass 60"):
+            await store.put("a", b"", ttl=kv.seconds(60))
+        with pytest.raises(TypeError, match="in seconds"):
+            store.lock("a", ttl=kv.seconds(60))
+        entry = await store.put("a", b"", ttl=60)
+        assert (await store.execute(kv.Put("b", ttl=entry.ttl))).entry.ttl == 60_000
+        assert (await store.put("c", b"", ttl=entry.ttl // 1000)).ttl == 60_000
 
     with_a_store(test)
-
-    (warning,) = logged(caplog, logging.WARNING)
-    assert "30 ms" in warning
-    assert "kvstore.seconds" in warning

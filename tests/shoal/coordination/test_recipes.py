@@ -297,7 +297,7 @@ async def test_a_dead_holders_lock_key_is_deleted_after_a_client_without_a_ticke
     async with client(node) as other:
         assert await other.lock("job", ttl=2).acquire()
         session = (await node.get("job")).lock_session
-        await node.execute(kvstore.SessionOpen("legacy", ttl=10_000))
+        await node.execute(kvstore.SessionOpen("legacy", ttl=kvstore.seconds(10)))
         await node.transact(
             kvstore.Unlock("job", session), kvstore.Lock("job", "legacy", b"", key_lock.LOCK_ONLY)
         )

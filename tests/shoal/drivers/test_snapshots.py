@@ -111,7 +111,9 @@ async def test_snapshots_under_load_equal_a_replay_of_the_log(cluster):
     async def write(first):
         for number in range(first, 240, 4):
             key = f"d{number % 3}/{number * 7 % 50}"
-            command = kv.Put(key, bytes(9000), ttl=500) if number % 5 else kv.Delete(key)
+            command = (
+                kv.Put(key, bytes(9000), ttl=kv.Milliseconds(500)) if number % 5 else kv.Delete(key)
+            )
             commands = kv.encode_command(command), for_extension(b"1")
             await asyncio.gather(*map(server.submit, commands))
             await asyncio.sleep(0.01)

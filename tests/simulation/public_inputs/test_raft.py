@@ -34,8 +34,8 @@ CONFIGS = st.builds(
     reuse_ids=st.booleans(),
 )
 COMMANDS = st.one_of(
-    st.builds(kv.Put, KEYS, DATA, ttl=st.sampled_from([None, 2_000, 60_000])),
-    st.builds(kv.SessionOpen, ttl=st.just(30_000)),
+    st.builds(kv.Put, KEYS, DATA, ttl=st.sampled_from([None, kv.seconds(2), kv.seconds(60)])),
+    st.builds(kv.SessionOpen, ttl=st.just(kv.seconds(30))),
     st.builds(kv.Get, KEYS),
 ).map(kv.encode_command)
 

@@ -18,6 +18,7 @@ from kvstore.commands import (
     Tick,
 )
 from kvstore.config import Config
+from kvstore.durations import seconds
 from kvstore.store import Store
 from tests.kvstore.messages import POLICY, ROLE, TOKEN
 
@@ -30,12 +31,14 @@ def busy_store() -> Store:
         SetPolicy(POLICY.__class__("db")),
         SetRole(ROLE),
         SetToken(TOKEN),
-        SessionOpen("s1", ttl=10_000, on_end="delete", bindings=("node:a",), meta=(("k", "v"),)),
-        SessionOpen("s2", ttl=20_000),
+        SessionOpen(
+            "s1", ttl=seconds(10), on_end="delete", bindings=("node:a",), meta=(("k", "v"),)
+        ),
+        SessionOpen("s2", ttl=seconds(20)),
         SetQuota("web/", 10, 1000),
         Put("web/a", b"1"),
         Put("web/a", b"2"),
-        Put("web/b", b"3", flags=2**64 - 1, ttl=5000),
+        Put("web/b", b"3", flags=2**64 - 1, ttl=seconds(5)),
         Put("gone", b"x"),
         Compact(9),
         Delete("gone"),
@@ -51,7 +54,7 @@ def busy_store() -> Store:
     ]
     for i, command in enumerate(commands):
         store.apply(command, now=1000 + i)
-    store.apply(SessionOpen("s3", lock_delay=60_000), now=1100)
+    store.apply(SessionOpen("s3", lock_delay=seconds(60)), now=1100)
     store.apply(Lock("locks/c", "s3"), now=1100)
     store.apply(SessionOpen("s4"), now=1200)
     store.apply(Lock("locks/d", "s4"), now=1200)

@@ -11,6 +11,7 @@ from uuid import uuid4
 
 import shoal
 from kvstore.commands import Put
+from kvstore.durations import seconds
 from tests.runtime.testing.programs.servers import number, revision, server
 
 
@@ -23,7 +24,7 @@ async def licences(name: str) -> None:
                 with suppress(shoal.StoreRefused):
                     await node.transact(
                         Put("licences", uuid4().bytes, cas=revision(last)),
-                        Put(f"users/{name}", b"", ttl=5000),
+                        Put(f"users/{name}", b"", ttl=seconds(5)),
                     )
                     print(len(await node.list("users/")))
                     await asyncio.sleep(2 * random())  # uses it

@@ -44,7 +44,7 @@ def test_harmless_side_effects_pass(vary):
 @pytest.mark.slow
 def test_an_extended_store_passes_across_an_upgrade(vary):
     vary(*Factors._fields, number=-4)
-    put, get = map(kv.encode_command, [kv.Put("a", b"1", ttl=3000), kv.Get("a")])
+    put, get = map(kv.encode_command, [kv.Put("a", b"1", ttl=kv.seconds(3)), kv.Get("a")])
     own = for_extension(b"1")
     check_determinism(partial(apps.store_with, Notes), [put, own], queries=[get, own])
 

@@ -1,0 +1,112 @@
+"""A `ttl` or `lock_delay` has a unit, which changes no stored byte."""
+
+import copy
+import gc
+import json
+import pickle
+
+import attrs
+import msgpack
+import pytest
+
+import kvstore as kv
+from kvstore.dialects.zookeeper import Zookeeper
+from kvstore.dialects.zookeeper.values import CreateMode
+from tests.support.kvstore.snapshots import restored, snapshot
+
+MINUTE = kv.seconds(60)
+COMMANDS = [
+    lambda ttl: kv.Put("a", ttl=ttl),
+    lambda ttl: attrs.evolve(kv.Put("a"), ttl=ttl),
+    lambda ttl: kv.Create("a", ttl=ttl),
+    lambda ttl: kv.SessionOpen(None, ttl),
+    lambda ttl: kv.SessionOpen(lock_delay=ttl),
+]
+
+
+def has_unit(*values):
+    return {*map(type, values)} == {kv.Milliseconds}
+
+
+@pytest.mark.parametrize("make", COMMANDS)
+@pytest.mark.parametrize("number", [60, 60_000, -1, 1.5, True, MINUTE + 5, MINUTE // 1000])
+def test_a_plain_number_is_refused(make, number):
+    with pytest.raises(TypeError, match=r"(ttl|lock_delay) is a plain.*kvstore\.seconds"):
+        make(number)
+
+
+@pytest.mark.parametrize("make", COMMANDS)
+@pytest.mark.parametrize("ttl", [0, MINUTE])
+def test_a_command_survives_encoding_copying_and_pickling(make, ttl):
+    command = make(ttl)
+    decoded = kv.decode_command(kv.encode_command(command))[0]
+    for other in decoded, copy.deepcopy(command), pickle.loads(pickle.dumps(command)):
+        assert attrs.evolve(other) == command
+        assert kv.encode_command(other) == kv.encode_command(command)
+
+
+def test_the_encoding_has_plain_numbers():
+    data = msgpack.packb([1, 1, None, None, "a", b"", 0, None, None, [], 60])
+    assert kv.encode_command(kv.Put("a", ttl=kv.Milliseconds(60))) == data
+    assert kv.decode_result(kv.Replica().apply(1, data, 0.0)).entry.ttl == 60
+    assert (json.dumps(MINUTE), str(MINUTE), repr(MINUTE)) == ("60000",) * 3
+
+
+def test_arithmetic_keeps_the_unit_only_if_the_result_has_it():
+    kept = [MINUTE + MINUTE, MINUTE - kv.seconds(1), MINUTE * 2, 2 * MINUTE, MINUTE // 4]
+    assert kept == [120_000, 59_000, 120_000, 120_000, 15_000]
+    assert has_unit(*kept)
+    lost = [MINUTE + 1, 1 + MINUTE, MINUTE - 1, MINUTE // 1000, MINUTE // kv.seconds(0.007)]
+    assert [*map(type, lost)] == [int] * 5
+    assert (MINUTE * 0.5, MINUTE / 1000, MINUTE + 0.5, MINUTE // 7.0) == (3e4, 60, 60_000.5, 8571)
+
+
+@pytest.mark.parametrize(
+    "again", [lambda it: it, copy.deepcopy, lambda it: restored(snapshot(it))], ids=list("abc")
+)
+def test_a_duration_that_was_read_from_a_store_has_the_unit(again):
+    store = kv.Store()
+    commands = (
+        kv.Put("a", ttl=MINUTE),
+        kv.SessionOpen("s", MINUTE),
+        kv.SessionOpen(ttl=MINUTE // 99),
+    )
+    results = [store.apply(command, now=0).result for command in commands]
+    put, opened, refused = (kv.decode_result(kv.encode_result(each)) for each in results)
+    store = again(store)
+    session, config = store.session("s"), store.config
+
+    assert has_unit(put.entry.ttl, opened.session.ttl, refused.minimum, refused.maximum)
+    assert has_unit(store.get("a").ttl, store.range("").entries[0].ttl)
+    assert has_unit(session.ttl, session.lock_delay)
+    assert has_unit(config.session_ttl_min, config.session_ttl_max, config.lock_delay_max)
+
+
+def test_seconds_also_gives_times_and_settings():
+    config = kv.Config(feature_level=4, session_ttl_min=MINUTE, history_age=MINUTE)
+    store = kv.Store(config)
+    for command in (
+        kv.Configure(config),
+        kv.SessionOpen("s", MINUTE),
+        kv.SetToken(kv.Token("t", expires=MINUTE)),
+        kv.ClaimFirst("jobs/", "claims/", "s", until=MINUTE),
+    ):
+        assert kv.decode_command(kv.encode_command(command, now=MINUTE)) == (command, 60_000, None)
+        assert store.apply(command, now=MINUTE).ok
+    assert type(store.clock) is int
+    assert copy.deepcopy(store).digest() == restored(snapshot(store)).digest() == store.digest()
+
+
+def test_seconds_works_in_the_zookeeper_dialect():
+    zookeeper = Zookeeper(extended_types=True)
+    client = zookeeper.open_session(kv.seconds(10), now=MINUTE)
+    client.create("/a", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=MINUTE, now=MINUTE)
+    assert copy.deepcopy(zookeeper.store).digest() == zookeeper.store.digest()
+
+
+def test_the_collector_does_not_track_a_stored_ttl():
+    store = kv.Store()
+    store.apply(kv.Put("a", ttl=MINUTE), now=0)
+    gc.collect()
+    gc.collect()
+    assert not gc.is_tracked(next(store.records()))
