@@ -1,6 +1,7 @@
 """`bench_tls_crowd` requires a lasting recovery, and notices wrong counts."""
 
 from itertools import accumulate
+from pathlib import Path
 
 import pytest
 
@@ -25,10 +26,11 @@ def test_a_recovery_must_last(writes, expected):
 
 @pytest.mark.slow
 @pytest.mark.real_time
-def test_a_crowd_whose_writes_are_not_stored_fails_the_run(monkeypatch):
-    monkeypatch.setattr(bench_tls_crowd.kv, "Increment", bench_tls_crowd.kv.Get)
-    monkeypatch.setattr(bench_tls_crowd, "EVERY", 1)
+def test_a_crowd_whose_writes_are_not_stored_fails_the_run(monkeypatch, tmp_path):
+    program = Path(bench_tls_crowd.tls_clients.__file__).read_text(encoding="utf-8")
+    (copy := tmp_path / "tls_clients.py").write_text(program.replace("kv.Increment", "kv.Get"))
+    monkeypatch.setattr(bench_tls_crowd.tls_clients, "__file__", str(copy))
     monkeypatch.setattr(bench_tls_crowd, "STEADY", 1)
 
     with pytest.raises(AssertionError, match="4 keys have a wrong count"):
-        bench_tls_crowd.run("crash", 4, limit=5)
+        bench_tls_crowd.crowd("library", 4, limit=1)

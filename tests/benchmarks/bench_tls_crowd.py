@@ -1,112 +1,178 @@
-"""Thousands of real clients with mutual TLS, at the servers of `examples/reports`.
+"""Remote clients with mutual TLS: `shoal.drivers.http`, the example of 1.7.1, and real etcd.
 
-    python -m tests.benchmarks.bench_tls_crowd [crash] [restart] [start] [--clients 3000]
+    python -m tests.benchmarks.bench_tls_crowd [crowd] [rates] [--clients 2000] [--systems ...]
 
-Nothing is scaled or modelled. Each client is a `RaftClient` with the connection pool of
-`client.py`, and increments its own key every 5 s. The clients first connect twelve at a time. Each
-round has a new cluster, and one of these events:
+Nothing is scaled or modelled. The example's servers and clients run on the packages of 1.7.1. The
+library's servers run the same `server.py` on this checkout, with `serve_clients` as their routes.
+etcd's clients use grpcio. All settings are the defaults. OpenSSL is pinned to X25519, because a
+system's settings can triple the cost of a handshake.
 
-    crash      The leader is killed, and stays down.
-    restart    All servers are killed, and start again after 2 s.
-    start      All clients start at once instead.
+In `crowd`, each client has its own connections, and increments its own key every 5 s. All clients
+start at once. Then all servers are killed, and start again after 2 s. The columns are:
 
-    recovery   seconds from the event until every 5 s have 90 % of the usual writes, for 15 s
-    /ready     the longest wait for a server's /ready, of one check a second
-    TLS check  the same for a query on a new connection to the clients' port, with a limit of 30 s
+    rate         seconds from the event until every 5 s have 90 % of the usual writes, for 15 s
+    99 %         seconds until that many clients have completed a write
+    handshakes   those that the servers began until then, for each client; for etcd, its connections
+    CPU          milliseconds of the servers and of the clients until then, for each client
+    others       the share of the two cores that other programs took; above a few percent, the
+                 times are too long
 
-In the end, each key must count every acknowledged increment once, and at most those of unknown
-outcome besides.
+In `rates`, the callers share one client. Both parts check the stored values in the end.
 
-It needs Linux and two idle cores. All servers share the first core, so each is slower than on a
-host of its own. All clients share the second, which real ones would not. If their event loop lags
-by nearly their retry timeout of 1 s, they delay the recovery themselves.
+It needs Linux, two idle cores, and a network namespace of its own, whose connections it counts:
+`unshare -rn sh -c 'ip link set lo up; python -m ...'`. All servers share the first core, so each is
+slower than on a host of its own. All clients share the second, which real ones would not.
 """
 
 import argparse
-import asyncio
-import gc
-import logging
-import multiprocessing
+import json
 import os
 import resource
-import runpy
+import shutil
+import subprocess
+import sys
 import tempfile
 import time
-from asyncio import sslproto
-from contextlib import AsyncExitStack, chdir, suppress
-from itertools import pairwise
+from contextlib import ExitStack, suppress
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
-import aiohttp
-
-import kvstore as kv
-from raft.sessions import CommandFailed
-from shoal.drivers import RaftClient
-from tests.support.guide_service import Service
+from tests.benchmarks import tls_clients
+from tests.benchmarks.tls_clients import EVERY
+from tests.support.ports import free_port
+from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
-EVENTS = ("crash", "restart", "start")
-#: Seconds between a client's writes, and for which the rate must hold.
-EVERY, STEADY = 5, 15
+SYSTEMS = ("example", "library", "etcd")
+#: Seconds for which the rate must hold.
+STEADY = 15
+#: The title, and the work, callers and bytes for `tls_clients.rate`.
+RATES = {
+    "commands, 1 caller": ("count", 1, 0),
+    "commands, 16 callers": ("count", 16, 0),
+    "commands, 256 callers": ("count", 256, 0),
+    "queries, 1 caller": ("get", 1, 100),
+    "queries, 256 callers": ("get", 256, 100),
+    "writes of 100 kB, 16 callers": ("put", 16, 100_000),
+    "reads of 100 kB, 16 callers": ("get", 16, 100_000),
+}
+X25519 = "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n[c]\nGroups = X25519\n"
+ROUTES = """
+from functools import partial
+from shoal.drivers import http
+serve_clients = partial(http.serve_clients, tls=("client.crt", "server.crt", "server.key"))
+"""
+#: Runs the server, and publishes how many handshakes OpenSSL has begun.
+LAUNCHER = """
+import os, pathlib, runpy, ssl, threading, time
+contexts, wrap = set(), ssl.SSLContext.wrap_bio
+ssl.SSLContext.wrap_bio = lambda self, *a, **k: contexts.add(self) or wrap(self, *a, **k)
+def publish(file=pathlib.Path(f"{os.getpid()}.handshakes").open("wb", buffering=0)):
+    while not time.sleep(0.1):
+        count = sum(each.session_stats()["accept"] for each in list(contexts))
+        os.pwrite(file.fileno(), b"%10d" % count, 0)
+threading.Thread(target=publish, daemon=True).start()
+runpy.run_path("server.py", run_name="__main__")
+"""
 
 
-class Crowd:
-    """The clients, in a process of their own. The arrays are shared with it."""
+def four_ports():
+    ports = []
+    while len(ports) < 4:
+        port = free_port()
+        ports = [*ports, port] if ports and port == ports[-1] + 1 else [port]
+    return ports[0]
 
-    def __init__(self, urls, size):
-        self.urls, self.size, self.lag = urls, size, multiprocessing.RawValue("d")
-        self.acknowledged, self.possible = (multiprocessing.RawArray("i", size) for _ in range(2))
-        self.open_session = runpy.run_path("client.py")["open_session"]
 
-    async def connect(self, stack, **options):
-        async def call(name, data):
-            async with http.post(f"{self.urls[name]}/execute", data=data) as response:
-                response.raise_for_status()
-                return await response.read()
+def cpu(process):
+    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-        http = await stack.enter_async_context(self.open_session())
-        return await stack.enter_async_context(RaftClient(self.urls, call, **options))
 
-    def run(self, at_once, core):
-        os.sched_setaffinity(0, {core})
-        logging.disable()
-        gc.disable()  # Separate clients would not pause together,
-        sslproto.SSLProtocol.max_size = 16384  # nor clear 256 KiB each on one core.
-        asyncio.run(self._run(asyncio.Semaphore(at_once)))
+def machine_cpu():
+    ticks = [*map(int, Path("/proc/stat").read_text().split()[1:9])]
+    return (sum(ticks) - ticks[3] - ticks[4]) / os.sysconf("SC_CLK_TCK")
 
-    async def _run(self, gate):
-        async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
-            for number, client in enumerate([await self.connect(stack) for _ in range(self.size)]):
-                tasks.create_task(self._write(client, number, gate))
-            while True:
-                due = time.monotonic() + 0.05
-                await asyncio.sleep(0.05)
-                self.lag.value = max(self.lag.value, time.monotonic() - due)
 
-    async def _write(self, client, number, gate):
-        command, phase = kv.encode_command(kv.Increment(str(number))), number * 0.618034 % 1 * EVERY
-        await gate.acquire()
-        while True:
-            self.possible[number] += 1
-            try:
-                await client.submit(command)
-            except CommandFailed as error:
-                self.possible[number] -= not error.indeterminate
-            else:
-                self.acknowledged[number] += 1
-                if self.acknowledged[number] == 1:
-                    gate.release()
-            await asyncio.sleep((phase - time.monotonic()) % EVERY)
+def connections():
+    lines = Path("/proc/net/snmp").read_text().splitlines()
+    names, values = (line.split() for line in lines if line.startswith("Tcp:"))
+    return int(values[names.index("PassiveOpens")])
 
-    async def wrong_keys(self):
-        async def is_wrong(number):
-            result = kv.decode_result(await client.submit(kv.encode_command(kv.Get(str(number)))))
-            count = int(result.entry.value) if result.entry else 0
-            return not self.acknowledged[number] <= count <= self.possible[number]
 
-        async with AsyncExitStack() as stack:
-            client = await self.connect(stack, batch=True, request_timeout=120)
-            return sum(await asyncio.gather(*map(is_wrong, range(self.size))))
+class Cluster(ExitStack):
+    """Three servers of one system, in a temporary folder."""
+
+    def __init__(self, system):
+        super().__init__()
+        self.system, self.servers = system, []
+        self.ports = {name: four_ports() for name in "abc"}
+        self.urls = {name: f"https://127.0.0.1:{port + 3}" for name, port in self.ports.items()}
+        root = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.folder = folder = unpack(root, "1.7.1", ["examples/reports"]) / "examples/reports"
+        subprocess.run(["sh", "secrets.sh"], cwd=folder, check=True, capture_output=True)
+        shutil.copytree(folder / "secrets", folder, dirs_exist_ok=True)
+        shutil.copy(tls_clients.__file__, folder)
+        (folder / "launcher.py").write_text(LAUNCHER)
+        (folder / "openssl.cnf").write_text(X25519)
+        if system == "library":
+            (folder / "routes.py").write_text(ROUTES)
+        packages = root if system == "example" else Path(__file__).parents[2]
+        self.environment = os.environ | {"PYTHONPATH": str(packages), "OPENSSL_CONF": "openssl.cnf"}
+
+    def spawn(self, command, core, **options):
+        process = subprocess.Popen(
+            ["taskset", "-c", str(core(os.sched_getaffinity(0))), *map(str, command)],
+            cwd=self.folder,
+            env=self.environment,
+            text=True,
+            **options,
+        )
+        self.enter_context(process)
+        self.callback(process.kill)
+        return process
+
+    def command(self, name):
+        port, places = self.ports[name], {n: f"127.0.0.1:{p}" for n, p in self.ports.items()}
+        if self.system != "etcd":
+            return [sys.executable, "launcher.py", name, places[name], *places.values()]
+        peers = ",".join(f"{each}=http://{place}" for each, place in places.items())
+        return f"""etcd --name {name} --initial-cluster {peers} --enable-grpc-gateway=false
+            --listen-peer-urls http://{places[name]}
+            --initial-advertise-peer-urls http://{places[name]}
+            --listen-client-urls {self.urls[name]} --advertise-client-urls {self.urls[name]}
+            --listen-metrics-urls http://127.0.0.1:{port + 2} --client-cert-auth
+            --cert-file server.crt --key-file server.key --trusted-ca-file client.crt""".split()
+
+    def start(self):
+        for name in "abc":
+            with (self.folder / f"{name}.log").open("a") as log:
+                self.servers.append(self.spawn(self.command(name), min, stderr=log))
+
+    def kill(self):
+        while self.servers:
+            (server := self.servers.pop()).kill()
+            server.wait()
+
+    def is_ready(self):
+        path = "health" if self.system == "etcd" else "ready"
+        with suppress(OSError):
+            for port in self.ports.values():
+                url = f"http://127.0.0.1:{port + 2}/{path}"
+                build_opener(ProxyHandler({})).open(url, timeout=2).close()
+            return True
+        return False
+
+    def clients(self, *arguments):
+        command = [sys.executable, "tls_clients.py", self.system, ",".join(self.urls.values())]
+        return self.spawn([*command, *arguments], max, stdin=-1, stdout=-1, bufsize=1)
+
+    def meters(self, clients):
+        """Return the handshakes, the CPU seconds of the servers, clients and machine, and now."""
+        files = self.folder.glob("*.handshakes")
+        count = sum(int(file.read_bytes() or 0) for file in files)
+        count = connections() if self.system == "etcd" else count
+        return count, sum(map(cpu, self.servers)), cpu(clients), machine_cpu(), time.monotonic()
 
 
 def recovery(totals, usual):
@@ -117,106 +183,94 @@ def recovery(totals, usual):
     return next((start for start in starts if all(is_well[start : start + windows])), None)
 
 
-async def observe(crowd, ready_url, tls_url, limit):
-    """Return the total of the writes at each second, and the longest waits of the two checks."""
-
-    async def check(kind, method, url, data=None):
-        began = time.monotonic()
-        with suppress(aiohttp.ClientError, TimeoutError):
-            async with asyncio.timeout(30), crowd.open_session() as http:
-                await (await http.request(method, url, data=data)).read()
-        waits[kind] = max(waits[kind], time.monotonic() - began)
-
-    totals, waits, began = [sum(crowd.acknowledged)], [0, 0], time.monotonic()
-    async with asyncio.TaskGroup() as tasks:
-        while len(totals) <= limit + STEADY and recovery(totals, crowd.size) is None:
-            tasks.create_task(check(0, "GET", ready_url))
-            tasks.create_task(check(1, "POST", tls_url, kv.encode_command(kv.Get("0"))))
-            await asyncio.sleep(began + len(totals) - time.monotonic())
-            totals.append(sum(crowd.acknowledged))
-    return totals, waits
-
-
-def url_of(port):
-    return f"https://127.0.0.1:{port}"
-
-
-async def cause(event, service, leader):
-    for name in {"crash": leader, "restart": "abc", "start": ""}[event]:
-        service.processes[name].kill()
+def observe(event, cluster, clients, size, limit):
+    """Cause the event, and return the cells of its row."""
     if event == "restart":
-        await asyncio.sleep(2)
-        for name in "abc":
-            service.start(name)
+        cluster.kill()
+    before, totals, back, after = cluster.meters(clients), [], None, None
+    if event == "start":
+        clients.stdin.write("\n")
+    else:
+        time.sleep(2)
+        cluster.start()
+    began, previous = before[-1], None
+    while len(totals) <= limit + STEADY and (back is None or recovery(totals, size) is None):
+        now, total, served_since = json.loads(clients.stdout.readline())
+        while began + len(totals) <= now:
+            totals.append(total if previous is None else previous)
+        previous = total
+        if back is None and served_since > began + 0.1:
+            back, after = now - began, cluster.meters(clients)
+    after = after or cluster.meters(clients)
+    count, servers, own, machine, seconds = (b - a for a, b in zip(before, after, strict=True))
+    rate = recovery(totals, size)
+    return (
+        f"over {limit}" if rate is None else rate,
+        f"over {limit}" if back is None else f"{back:.1f}",
+        f"{count / size:.2f}",
+        f"{1000 * servers / size:.1f}, {1000 * own / size:.1f}",
+        f"{max(0, machine - servers - own) / seconds / 2:.0%}",
+    )
 
 
-async def measure(event, service, crowd, limit):
-    leader = service.leader("a")
-    port = service.ports[min({*"abc"} - {leader})]
-    urls = f"http://127.0.0.1:{port + 2}/ready", f"{url_of(port + 3)}/query"
-    crowd.lag.value = 0
-    found, _ = await asyncio.gather(observe(crowd, *urls, limit), cause(event, service, leader))
-    return found
+def row(*cells):
+    print("|", " | ".join(map(str, cells)), "|", flush=True)
 
 
-def run(event, clients, limit, backlog=None, core=None):
-    """Return the recovery, the percentages in each 5 s, the checks' waits, and the clients' lag."""
-    core = max(os.sched_getaffinity(0)) if core is None else core
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        chdir(folder),
-        Service(Path(folder), extended=True) as service,
-    ):
-        if backlog:
-            routes = Path("routes.py")
-            routes.write_text(routes.read_text().replace("backlog=8", f"backlog={backlog}"))
-        for name in "abc":
-            service.start(name)
-        service.wait_until_ready(*"abc")
-        crowd = Crowd({name: url_of(service.ports[name] + 3) for name in "abc"}, clients)
-        process = multiprocessing.get_context("fork").Process(
-            target=crowd.run, args=[clients if event == "start" else 12, core]
-        )
-        process.start()
-        try:
-            wait_until(lambda: any(crowd.possible))
-            if event != "start":
-                wait_until(lambda: all(crowd.acknowledged))
-                time.sleep(EVERY)
-            totals, waits = asyncio.run(measure(event, service, crowd, limit))
-        finally:
-            process.kill()
-            process.join()
-        assert (wrong := asyncio.run(crowd.wrong_keys())) == 0, f"{wrong} keys have a wrong count"
-    shares = [round(100 * (new - old) / clients) for old, new in pairwise(totals[::EVERY])]
-    return recovery(totals, clients), shares, waits, crowd.lag.value
+def crowd(system, size, limit):
+    with Cluster(system) as cluster:
+        cluster.start()
+        wait_until(cluster.is_ready)
+        clients = cluster.clients("crowd", size)
+        assert clients.stdout.readline() == "ready\n"
+        for event in "start", "restart":
+            row(event, system, *observe(event, cluster, clients, size, limit))
+        clients.stdin.write("\n")
+        while isinstance(wrong := json.loads(clients.stdout.readline()), list):
+            pass
+        assert wrong == 0, f"{wrong} keys have a wrong count"
+
+
+def rates(system, seconds):
+    """Return the rates, and the share of the cores that other programs took."""
+    with Cluster(system) as cluster:
+        cluster.start()
+        wait_until(cluster.is_ready)
+
+        def others():
+            ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+            return machine_cpu() - sum(map(cpu, cluster.servers)) - ended.ru_utime - ended.ru_stime
+
+        found, before, began = [], others(), time.monotonic()
+        for work in RATES.values():
+            clients = cluster.clients("rate", *work, seconds)
+            found.append(f"{json.loads(clients.stdout.readline()):,.0f}")
+            assert clients.wait() == 0
+        return [*found, f"{max(0, others() - before) / (time.monotonic() - began) / 2:.0%}"]
 
 
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("events", nargs="*", default=EVENTS[:2], help=", ".join(EVENTS))
-    parser.add_argument("--clients", type=int, default=3000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("parts", nargs="*", default=["crowd", "rates"], help="crowd, rates")
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    parser.add_argument("--clients", type=int, default=2000)
     parser.add_argument("--limit", type=int, default=60, help="the longest recovery, in seconds")
-    parser.add_argument("--backlog", type=int, help="instead of that in routes.py")
+    parser.add_argument("--seconds", type=int, default=3, help="for each rate")
     options = parser.parse_args()
-    first, *others = sorted(os.sched_getaffinity(0))
-    if not others or not set(options.events) <= set(EVENTS):
-        parser.error(f"it needs two cores, and events among {EVENTS}")
-    os.sched_setaffinity(0, {first})  # The servers inherit it.
+    if len(os.sched_getaffinity(0)) < 2 or not {*options.parts} <= {"crowd", "rates"}:
+        parser.error("it needs two cores, and has the parts `crowd` and `rates`")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print("| Event | Recovery, s | % in each 5 s | /ready, s | TLS check, s | Clients' lag, s |")
-    for event in options.events:
-        for _ in range(options.rounds):
-            found = run(event, options.clients, options.limit, options.backlog, others[0])
-            seconds, shares, (ready, tls), lag = found
-            seconds = f"over {options.limit}" if seconds is None else seconds
-            print(
-                f"| {event} | {seconds} | {shares} | {ready:.1f} | {tls:.1f} | {lag:.1f} |",
-                flush=True,
-            )
+    if "crowd" in options.parts:
+        row("Event", "System", "Rate, s", "99 %, s", "Handshakes", "CPU, ms", "Others")
+        for system in options.systems:
+            crowd(system, options.clients, options.limit)
+    if "rates" in options.parts:
+        row("Each second", *options.systems)
+        columns = [rates(system, options.seconds) for system in options.systems]
+        for cells in zip([*RATES, "others"], *columns, strict=True):
+            row(*cells)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,213 @@
+"""The clients of `bench_tls_crowd`, as a program that also runs with the packages of 1.7.1.
+
+    tls_clients.py SYSTEM URL,URL,URL crowd SIZE
+    tls_clients.py SYSTEM URL,URL,URL rate WORK CALLERS BYTES SECONDS
+
+A crowd begins at a line on its standard input, and prints its state five times a second. At the
+next line, it stops, and prints the number of keys with a wrong count.
+"""
+
+import asyncio
+import gc
+import json
+import logging
+import random
+import sys
+import time
+from asyncio import sslproto
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+
+import kvstore as kv
+from raft.sessions import CommandFailed
+
+#: Seconds between two writes of a client in a crowd.
+EVERY = 5
+FILES = "server.crt", "client.crt", "client.key"
+
+
+class Shoal:
+    async def count(self, key):
+        await self.client.submit(kv.encode_command(kv.Increment(key)))
+
+    async def counted(self, key):
+        return int(await self.get(key) or 0)
+
+    async def put(self, key, value):
+        data = await self.client.submit(kv.encode_command(kv.Put(key, value)))
+        assert isinstance(kv.decode_result(data), kv.PutOk)
+
+    async def get(self, key):
+        entry = kv.decode_result(await self.query(kv.encode_command(kv.Get(key)))).entry
+        return entry and entry.value
+
+
+class Library(Shoal):
+    def __init__(self, urls, stack):
+        from shoal.drivers.http import HttpClient  # noqa: PLC0415
+
+        self.client = HttpClient(urls, tls=FILES)
+        self.query = self.client.query
+        stack.push_async_exit(self.client)
+
+
+class Example(Shoal):
+    """The client of 1.7.1's example, which reads as its guide does."""
+
+    def __init__(self, urls, stack):
+        from client import open_session  # noqa: PLC0415
+
+        from shoal.drivers import RaftClient  # noqa: PLC0415
+
+        self.urls, self.http = urls, open_session()
+        self.client = RaftClient(urls, self.call)
+        stack.push_async_exit(self.http)
+        stack.push_async_exit(self.client)
+
+    async def call(self, name, data, route="execute"):
+        async with self.http.post(f"{self.urls[name]}/{route}", data=data) as response:
+            response.raise_for_status()
+            return await response.read()
+
+    async def query(self, data):
+        import aiohttp  # noqa: PLC0415
+
+        while True:
+            with suppress(aiohttp.ClientError):
+                return await self.call(random.choice(list(self.urls)), data, "query")
+            await asyncio.sleep(0.1)
+
+
+class Etcd:
+    """A gRPC channel of its own, to the first server that responds. A key's version counts."""
+
+    def __init__(self, urls, stack):
+        import grpc  # noqa: PLC0415
+
+        from shoal.etcd_api import pb  # noqa: PLC0415
+
+        self.pb, self.error = pb, grpc.RpcError
+        addresses = [url.removeprefix("https://") for url in random.sample([*urls.values()], 3)]
+        authority, certificate, key = (Path(name).read_bytes() for name in FILES)
+        secrets = grpc.ssl_channel_credentials(authority, key, certificate)
+        options = [
+            ("grpc.use_local_subchannel_pool", 1),
+            ("grpc.ssl_target_name_override", "server"),
+            ("grpc.enable_http_proxy", 0),
+        ]
+        self.channel = grpc.aio.secure_channel(f"ipv4:{','.join(addresses)}", secrets, options)
+        self.methods = {
+            name: self.channel.unary_unary(f"/etcdserverpb.KV/{name}") for name in ("Put", "Range")
+        }
+        stack.push_async_exit(self.channel)
+
+    async def call(self, name, request):
+        try:
+            method, data = self.methods[name], request.SerializeToString()
+            return await method(data, timeout=10, wait_for_ready=True)
+        except self.error as error:
+            raise CommandFailed(str(error), "timeout", True) from None
+
+    async def entries(self, key):
+        data = await self.call("Range", self.pb.RangeRequest(key=key.encode()))
+        return self.pb.RangeResponse.FromString(data).kvs
+
+    async def count(self, key):
+        await self.put(key, b"1")
+
+    async def counted(self, key):
+        return sum(entry.version for entry in await self.entries(key))
+
+    async def put(self, key, value):
+        await self.call("Put", self.pb.PutRequest(key=key.encode(), value=value))
+
+    async def get(self, key):
+        return (await self.entries(key))[0].value
+
+
+async def crowd(connect, size):
+    async def write(number, client):
+        phase = number * 0.618034 % 1 * EVERY
+        while True:
+            possible[number] += 1
+            try:
+                await client.count(str(number))
+            except CommandFailed as error:
+                possible[number] -= not error.indeterminate
+            else:
+                acknowledged[number] += 1
+                last[number] = time.monotonic()
+            await asyncio.sleep((phase - time.monotonic()) % EVERY)
+
+    async def is_wrong(number):
+        async with gate:
+            count = await reader.counted(str(number))
+        return not acknowledged[number] <= count <= possible[number]
+
+    gc.disable()  # Separate clients would not pause together,
+    sslproto.SSLProtocol.max_size = 16384  # nor clear 256 KiB each on one core.
+    acknowledged, possible, last = ([0] * size for _ in range(3))
+    clients = [connect() for _ in range(size)]
+    print("ready", flush=True)
+    await asyncio.to_thread(sys.stdin.readline)
+    tasks = [asyncio.create_task(write(*each)) for each in enumerate(clients)]
+    stop = asyncio.create_task(asyncio.to_thread(sys.stdin.readline))
+    while not stop.done():
+        # 99 % of the clients have written since the third value.
+        print(
+            json.dumps([time.monotonic(), sum(acknowledged), sorted(last)[size // 100]]), flush=True
+        )
+        await asyncio.sleep(0.2)
+    for task in tasks:
+        task.cancel()
+    await asyncio.sleep(3)  # for the servers' backlog
+    reader, gate = connect(), asyncio.Semaphore(16)
+    print(json.dumps(sum(await asyncio.gather(*map(is_wrong, range(size))))), flush=True)
+
+
+async def rate(connect, work, callers, size, seconds):
+    async def repeat(key, end):
+        done = 0
+        while time.monotonic() < end:
+            if work == "count":
+                await client.count(key)
+            elif work == "put":
+                await client.put(key, value[:-8] + (done + 1).to_bytes(8))
+            else:
+                assert await client.get(key) == value
+            done += 1
+        return done
+
+    async def run(keys, seconds):
+        began = time.monotonic()
+        counts = await asyncio.gather(*(repeat(key, began + seconds) for key in keys))
+        return counts, time.monotonic() - began
+
+    client, value = connect(), random.randbytes(size)
+    keys = [f"{work}/{callers}/{size}/{time.time_ns()}/{n}" for n in range(callers)]
+    if work == "get":
+        await asyncio.gather(*(client.put(key, value) for key in keys))
+    warming, _ = await run(keys, 0.5)
+    counts, elapsed = await run(keys, seconds)
+    for key, before, count in zip(keys, warming, counts, strict=True):
+        if work == "count":
+            assert await client.counted(key) == before + count, "a key has a wrong count"
+        elif work == "put":
+            assert await client.get(key) == value[:-8] + count.to_bytes(8)
+    print(json.dumps(sum(counts) / elapsed), flush=True)
+
+
+async def main(system, urls, mode, *arguments):
+    logging.disable()
+    kind = {"library": Library, "example": Example, "etcd": Etcd}[system]
+    urls = dict(zip("abc", urls.split(","), strict=True))
+    async with AsyncExitStack() as stack:
+        if mode == "crowd":
+            await crowd(lambda: kind(urls, stack), int(arguments[0]))
+        else:
+            work, *numbers = arguments
+            await rate(lambda: kind(urls, stack), work, *map(int, numbers))
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
