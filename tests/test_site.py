@@ -125,7 +125,7 @@ def test_the_api_reference_has_every_public_name(tmp_path):
     server = re.findall(r'id="raft\.statemachine\.InlineStateMachine\.(\w+)"', page)
     assert server[:2] == ["submit", "query"]
     assert "note_change" not in server
-    internal = r"ROOM_BYTES|drivers\.shared|trim_log|check_pace|constructed_with"
+    internal = r"ROOM_BYTES|shared\.look_up|pace_probe|trim_log|check_pace|constructed_with"
     internal += r"|HostMonitor\.(due|health_of)|Extended\.apply"
     assert [each for each in anchors if re.search(internal, each)] == []
     page = re.sub(r"<[^>]*>|\s", "", (tmp_path / "site/api/raft.groups.html").read_text("utf-8"))

@@ -109,17 +109,7 @@ _ANONYMOUS: Final = Token(ANONYMOUS)
 
 
 class Acl:
-    """The policies, roles and tokens of a store, with methods that authorise operations.
-
-    Args:
-        mode: Whether access control is enabled, and the default policy when no rule applies.
-
-    >>> acl = Acl(AclMode.DENY)
-    >>> acl.set_policy(Policy("web", (Rule("key", "web/", Level.READ, prefix=True),)))
-    >>> acl.set_token(Token("alice", policies=("web",)))
-    >>> print(acl.explain("alice", "put", "web/port"))
-    key write on 'web/port' is denied by key_prefix "web/" { policy = "read" } of 'web'
-    """
+    """The policies, roles and tokens of a store, as `Store.acl` returns them."""
 
     def __init__(self, mode: AclMode = AclMode.OFF) -> None:
         self._mode = mode

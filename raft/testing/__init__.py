@@ -44,7 +44,7 @@ from raft.testing.cluster import Cluster, make_raft
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 from raft.testing.group_chaos import GroupChaos
-from raft.testing.group_cluster import GroupCluster
+from raft.testing.group_cluster import Call, GroupCluster
 from raft.testing.host import Application, Birth, Clock, Host, Journal
 from raft.testing.invariants import InvariantBroken, Invariants
 from raft.testing.mixes import Mix
@@ -58,6 +58,7 @@ __all__ = [
     "STORAGE_CHECKS",
     "Application",
     "Birth",
+    "Call",
     "Chaos",
     "Clock",
     "Cluster",

@@ -75,6 +75,7 @@ class Call:
 
     @property
     def succeeded(self) -> bool:
+        """Whether the outcome is a `RequestCompleted`."""
         return isinstance(self.outcome, RequestCompleted)
 
 

@@ -22,7 +22,7 @@ from shoal.consul.hosting import Hosted
 from shoal.frontend.hosting import Host
 from shoal.frontend.testing import RunningServer
 
-__all__ = ["Server", "running", "server"]
+__all__ = ["Server", "Settings", "running", "server"]
 
 
 class Server(RunningServer):

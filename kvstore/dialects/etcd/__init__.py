@@ -31,5 +31,6 @@ The main differences from etcd 3.4 are:
 from __future__ import annotations
 
 from kvstore.dialects.etcd.server import CONFIG, LEASE_TTL_MAX, LEASE_TTL_MIN, Etcd
+from kvstore.dialects.etcd.watches import WatchStream
 
-__all__ = ["CONFIG", "LEASE_TTL_MAX", "LEASE_TTL_MIN", "Etcd"]
+__all__ = ["CONFIG", "LEASE_TTL_MAX", "LEASE_TTL_MIN", "Etcd", "WatchStream"]

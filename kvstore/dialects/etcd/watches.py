@@ -177,19 +177,7 @@ class WatchHub:
 
 
 class WatchStream(NoShallowCopy):
-    """One client's stream of watches. Call `poll` when the store may have changed.
-
-    Args:
-        store: The store to watch.
-        progress_interval: Seconds after which an idle watch that was created with `progress_notify`
-            reports progress.
-        hub: The `WatchHub`, which runs the watches of several streams on one store; by default, a
-            new `WatchHub`.
-
-    Attributes:
-        ready: This stream's watches that have events or progress to report. Each watch is
-            identified by the number that `WatchHub.begin` returned, not by its etcd watch ID.
-    """
+    """One client's stream of watches. Call `poll` when the store may have changed."""
 
     def __init__(
         self,
@@ -198,8 +186,9 @@ class WatchStream(NoShallowCopy):
         progress_interval: float = PROGRESS_INTERVAL / 1000,
         hub: WatchHub | None = None,
     ) -> None:
-        self._progress_interval = progress_interval
-        self._hub = WatchHub(store) if hub is None else hub
+        self._progress_interval = progress_interval  # seconds, for watches with `progress_notify`
+        self._hub = WatchHub(store) if hub is None else hub  # which several streams can share
+        # The hub's numbers of the watches that have events or progress to report.
         self.ready: dict[int, None] = {}
         # `_watches` maps the hub's number to a watch; `_numbers` maps a watch ID to the hub's
         # number.

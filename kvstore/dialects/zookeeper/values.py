@@ -221,6 +221,8 @@ Result: TypeAlias = CreateResult | DeleteResult | SetDataResult | CheckResult | 
 
 @attrs.frozen
 class GetDataRequest:
+    """Read a znode's data and its `Stat`."""
+
     path: str
 
 

@@ -64,8 +64,8 @@ def read_rules(
         text: HCL or JSON.
         legacy: Whether to use the rules of Consul before 1.4, in which every label is a prefix. For
             example, `key "a"` then applies to all keys that begin with "a".
-        capitals: Whether to accept access levels with capital letters, such as "READ". A stored entry
-            of version 1 that has one must be rejected again.
+        capitals: Whether to accept access levels with capital letters, such as "READ". A stored
+            entry of version 1 that has one must be rejected again.
         is_new: Whether to apply the checks of `GrantsNothing`, which a stored policy may fail.
 
     Raises:
