@@ -1,14 +1,15 @@
 """Compares the public API with the last release: `python -m tests.api_changes`.
 
 It prints the names that the API reference has gained, which the next release will promise to keep,
-and then the breaking changes. Those cover every member without an underscore, so a name stays
-protected after the reference has hidden it.
+and then the changes that break a name of the last release's reference. Other names are internal.
 
-The exit code is 1 after a breaking change, and `SKIPPED` without the release's commit.
+The exit code is 1 if a break is not a line of `.ci/released-accepted.txt`, and `SKIPPED` without
+the release's commit.
 """
 
 import gc
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -25,29 +26,31 @@ ROOT = Path(__file__).parents[1]
 #: A constant's value is no part of the API, and the unions of commands and results are open.
 ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
 
+#: The special methods that a program uses by syntax.
+SYNTAX = re.compile(r"__(call|len|bool|contains|getitem|await|a?(iter|next|enter|exit))__")
+
 REFERENCE = "docs/site/reference.py"
+ACCEPTED = ROOT / ".ci/released-accepted.txt"
 
 #: Runs in a process of its own, because a release's reference imports that release's packages.
-#: Both sides use this checkout's `members`, each with its own `INTERNAL`.
 LIST_NAMES = f"""
 import json, runpy
 reference = runpy.run_path({REFERENCE!r})
-rules = runpy.run_path({str(ROOT / REFERENCE)!r})
-rules["INTERNAL"].clear()
-rules["INTERNAL"].update(reference["INTERNAL"])
-found = dict()
+names = []
 for module in reference["MODULES"]:
-    names = found[module] = []
     for name, value in reference["exported"](module).items():
         names.append(path := module + "." + name)
-        names += [path + "." + each for each in rules["members"](path, value)]
-print(json.dumps(found))
+        names += [path + "." + each for each in reference["members"](path, value)]
+        if isinstance(value, type) and not reference["has_internal_constructor"](name, value):
+            names.append(path + ".__init__")
+print(json.dumps([list(reference["MODULES"]), names]))
 """
 
 
 def listed(root):
-    """Return the full names in the API reference of a checkout, by module."""
-    return json.loads(subprocess.check_output([sys.executable, "-c", LIST_NAMES], cwd=root))
+    """Return the modules and the full names in the API reference of a checkout."""
+    found = json.loads(subprocess.check_output([sys.executable, "-c", LIST_NAMES], cwd=root))
+    return map(set, found)
 
 
 def load(root, packages):
@@ -58,39 +61,55 @@ def load(root, packages):
     return loader.modules_collection
 
 
-def has_only_moved_bases(change):
-    """Return whether a class keeps each base, if only in another module or indirectly."""
-    if change.kind is not griffe.BreakageKind.CLASS_REMOVED_BASE:
-        return False
-    bases = {str(base) for each in (change.obj, *change.obj.mro()) for base in each.bases}
-    return set(map(str, change.old_value)) <= bases
+def definition(tree, name):
+    """Return the path at which a name is defined, or None if only a running program has it."""
+    try:
+        return tree[name].canonical_path
+    except (KeyError, griffe.AliasResolutionError):
+        return None
 
 
-def breakages(old_root, new_root, modules):
-    """Return a line for each breaking change in `modules`, apart from their submodules."""
+def is_shown(change, old_shown, new_shown):
+    """Return whether a change concerns one of the definitions that the reference shows."""
+    changed = change.obj
+    if change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE:
+        kept = {str(base) for each in (changed, *changed.mro()) for base in each.bases}
+        lost = (base for base in change.old_value if str(base) not in kept)
+        paths = (getattr(base, "canonical_path", base) for base in lost)
+        return any(path in old_shown or "." not in path for path in paths)
+    if SYNTAX.fullmatch(changed.name):
+        changed = changed.parent
+    is_removed = change.kind is griffe.BreakageKind.OBJECT_REMOVED
+    return changed.canonical_path in (old_shown if is_removed else new_shown)
+
+
+def breakages(old_root, new_root, modules, names):
+    """Return a line for each breaking change of `names`, which are in `modules`."""
     packages = sorted({name.partition(".")[0] for name in modules})
     old, new = load(old_root, packages), load(new_root, packages)
+    shown = [{definition(tree, name) for name in names} for tree in (old, new)]
     found = set()
     for name in modules:
         for member in old[name].members.values():
             if not member.is_alias and member.is_module:
                 member.public = False
-        changes = griffe.find_breaking_changes(old[name], new[name])
         found |= {
-            f"{each.obj.path}: {each.kind.value} {getattr(each.old_value, 'name', '')}".strip()
-            for each in changes
-            if each.kind not in ALLOWED and not has_only_moved_bases(each)
+            f"{each.obj.parent.name}.{each.obj.name}: {each.kind.value}"
+            f" {getattr(each.old_value, 'name', '')}".strip()
+            for each in griffe.find_breaking_changes(old[name], new[name])
+            if each.kind not in ALLOWED and is_shown(each, *shown)
         }
     return sorted(found)
 
 
 def compare(old_root, new_root):
     """Return the additions and the breaking changes."""
-    old, new = listed(old_root), listed(new_root)
-    added = set(new).union(*new.values()) - set(old).union(*old.values())
-    # The next release would no longer check such a module.
-    dropped = [f"{name}: Module was removed from MODULES" for name in old if name not in new]
-    return sorted(added), dropped + breakages(old_root, new_root, old.keys() & new.keys())
+    (old_modules, old), (new_modules, new) = listed(old_root), listed(new_root)
+    gone = old - new
+    outermost = (name for name in gone if name.rpartition(".")[0] not in gone)
+    removed = sorted(f"{name}: Removed from the reference" for name in outermost)
+    changed = breakages(old_root, new_root, old_modules & new_modules, old & new)
+    return sorted(new - old), removed + changed
 
 
 def main():
@@ -102,8 +121,11 @@ def main():
             return SKIPPED
         added, broken = compare(old, ROOT)
     print(*added, f"{len(added)} additions since {LAST}", sep="\n")
-    print(*broken, f"{len(broken)} breaking changes since {LAST}", sep="\n")
-    return int(bool(broken))
+    accepted = ACCEPTED.read_text("utf-8").splitlines()
+    refused = [line for line in broken if line not in accepted]
+    print(f"{len(broken) - len(refused)} accepted breaks since {LAST}")
+    print(*refused, f"{len(refused)} other breaks", sep="\n")
+    return int(bool(refused))
 
 
 if __name__ == "__main__":

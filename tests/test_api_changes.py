@@ -4,7 +4,14 @@ import pytest
 
 from tests.api_changes import REFERENCE, ROOT, breakages, compare
 
-OLD = "class Lock:\n    def acquire(self, timeout=1): ...\n\ndef helper(): ...\n"
+OLD = """
+class Lock:
+    def acquire(self, timeout=1): ...
+    def __enter__(self): ...
+    def hidden(self, one): ...
+
+def helper(): ...
+"""
 
 
 @pytest.mark.parametrize(
@@ -15,6 +22,8 @@ OLD = "class Lock:\n    def acquire(self, timeout=1): ...\n\ndef helper(): ...\n
         ("acquire", "take", True),
         ("timeout=1", "timeout=1, shared=False", False),
         ("helper", "assistant", False),
+        ("__enter__", "enter", True),
+        ("hidden(self, one)", "hidden(self)", False),
     ],
 )
 def test_only_a_change_to_an_exported_name_breaks(
@@ -27,12 +36,22 @@ def test_only_a_change_to_an_exported_name_breaks(
 
     monkeypatch.chdir(tmp_path / "new")  # as in a checkout
 
-    assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"])) == is_breaking
+    names = ["demo.Lock", "demo.Lock.acquire"]
+    assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"], names)) == is_breaking
 
 
-@pytest.mark.parametrize(("bases", "is_breaking"), [("Base", False), ("Sub", False), ("", True)])
-def test_a_base_class_may_move(tmp_path, bases, is_breaking):
-    for root, listed in (("old", "Base"), ("new", bases)):
+@pytest.mark.parametrize(
+    ("before", "after", "is_breaking"),
+    [
+        ("Base", "Base", False),
+        ("Base", "Sub", False),
+        ("Base", "", True),
+        ("ValueError", "", True),
+        ("Sub", "", False),
+    ],
+)
+def test_a_public_base_class_may_move_but_not_go(tmp_path, before, after, is_breaking):
+    for root, listed in (("old", before), ("new", after)):
         (package := tmp_path / root / "demo").mkdir(parents=True)
         (package / f"{root}.py").write_text("class Base: ...\n")
         (package / "__init__.py").write_text(
@@ -40,7 +59,8 @@ def test_a_base_class_may_move(tmp_path, bases, is_breaking):
             f"class Lock({listed}): ...\n__all__ = ['Lock']\n"
         )
 
-    assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"])) == is_breaking
+    names = ["demo.Lock", "demo.Base"]
+    assert bool(breakages(tmp_path / "old", tmp_path / "new", ["demo"], names)) == is_breaking
 
 
 MONITOR = """
@@ -81,17 +101,18 @@ def test_new_public_names_are_listed_and_new_hooks_are_not(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["due", "failures"])
-def test_removing_a_name_that_the_last_release_already_hid_breaks(tmp_path, name):
+@pytest.mark.parametrize("name", ["due", "failures", "problems"])
+def test_only_the_names_of_the_reference_must_stay(tmp_path, name):
     new = checkout(tmp_path / "new", MONITOR.replace(name, f"_{name}"))
 
-    _, [broken] = compare(checkout(tmp_path / "old"), new)
+    _, broken = compare(checkout(tmp_path / "old"), new)
 
-    assert broken.startswith(f"raft.groups.HostMonitor.{name}: Public object was removed")
+    removal = "raft.groups.HostMonitor.problems: Removed from the reference"
+    assert broken == [removal] * (name == "problems")
 
 
 @pytest.mark.slow
 def test_a_module_cannot_leave_the_check(tmp_path):
     found = compare(checkout(tmp_path / "old"), checkout(tmp_path / "new", modules=()))
 
-    assert found == ([], ["raft.groups: Module was removed from MODULES"])
+    assert found == ([], ["raft.groups.HostMonitor: Removed from the reference"])
