@@ -168,7 +168,7 @@ def test_a_write_during_a_job_changes_only_its_key(server):
     assert asyncio.run(story()) == ["effect"]
 
 
-def test_the_markers_of_an_older_worker_are_no_claims(server):
+def test_stored_markers_are_no_claims(server):
     async def story():
         async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
             queue = client.queue("jobs", ttl=600)

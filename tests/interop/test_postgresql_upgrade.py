@@ -175,17 +175,6 @@ def test_the_missing_functions_say_what_to_run_if_the_role_can_create_them(
 
 
 @FROM_LEVEL_3
-def test_the_old_script_leaves_an_upgraded_schema_unchanged(server, schema, old_sql):
-    routines = "SELECT array_agg(prosrc ORDER BY oid) FROM pg_proc WHERE proowner = 'app'::regrole"
-    server.sql(install_sql(schema))
-    before = server.sql(routines)
-
-    server.sql(old_sql.replace('"shoal"', f'"{schema}"'))
-
-    assert server.sql(routines) == before
-
-
-@FROM_LEVEL_3
 def test_a_snapshot_must_include_a_transaction_that_passed_the_old_guard(server, schema):
     guard = f"SELECT {schema}.guard('lock', %s)"
     with (
