@@ -44,7 +44,7 @@ True
 `PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
-from kvstore.acl.access import AclMode, Right
+from kvstore.acl.access import Acl, AclMode, Right
 from kvstore.acl.language import parse_rules
 from kvstore.acl.legacy import legacy_token
 from kvstore.acl.rules import Level, Policy, Role, Rule, Token
@@ -162,6 +162,7 @@ from kvstore.results import (
     TxnOk,
     UnlockOk,
 )
+from kvstore.snapshots.export import View
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.state.sessions import Session
 from kvstore.store import Stats, Store
@@ -171,6 +172,7 @@ from kvstore.watches.watches import Watches
 __all__ = [
     "KEEP",
     "UNRESTRICTED",
+    "Acl",
     "AclMode",
     "AnswerTooLarge",
     "Applied",
@@ -281,6 +283,7 @@ __all__ = [
     "UnlockOk",
     "Unsupported",
     "VersionMismatch",
+    "View",
     "WaitDone",
     "WatchBatch",
     "WatchExists",

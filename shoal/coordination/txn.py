@@ -104,8 +104,7 @@ def holding(hold: HoldState) -> Check:
     lock's `with` statement binds, as in `with lock as hold`.
 
     With an exclusive lock, a write with this condition is never applied after the next holder has
-    acquired the lock. This guarantee does not apply if the lock's key is deleted and a Shoal 0.1
-    client then acquires the lock.
+    acquired the lock.
     """
     if not isinstance(hold, HoldState):
         raise TypeError(
