@@ -38,7 +38,8 @@ ZooKeeper do. The three rules hold for any number of servers in a promise, and a
 `expect` servers intersect.
 
 A promise also names the backup from which the cluster starts, if any. Servers with different
-backups therefore never make the same promise.
+backups therefore never make the same promise. The ballot number of a restore also sets the
+cluster's first log index; see `raft.discovery.restore`.
 
 Source: Consul's `bootstrap_expect` for the requirements; Paxos Made Simple (2001) for ballots.
 """
@@ -139,6 +140,7 @@ def next_bootstrap_state(
     *,
     accept_majority: bool = False,
     backup: Callable[[], str | None] = str,
+    restore_ballot: int = 0,
 ) -> BootstrapState | None:
     """Return the next bootstrap state that a server must persist, or None if nothing changes.
 
@@ -150,6 +152,7 @@ def next_bootstrap_state(
         accept_majority: Whether a majority of `expect` servers is enough.
         backup: Returns the digest of this server's backup: "" without one, and None if it is
             unusable. It is called only if enough new servers are present.
+        restore_ballot: The lowest ballot number of this server's first promise for a restore.
     """
     if state.cluster or not expect:
         return None
@@ -159,7 +162,7 @@ def next_bootstrap_state(
     if found is not None:
         return evolve(state, cluster=found.cluster, founds=True)
     minimum = expect // 2 + 1 if accept_majority else expect
-    promise = _next_promise(state, expect, minimum, servers, backup)
+    promise = _next_promise(state, expect, minimum, servers, backup, restore_ballot)
     return None if promise is None else evolve(state, promises=(*state.promises, promise))
 
 
@@ -230,6 +233,7 @@ def _next_promise(
     minimum: int,
     servers: Mapping[str, Peer],
     backup: Callable[[], str | None],
+    restore_ballot: int,
 ) -> Promise | None:
     present = _present(expect, servers)
     if state.id not in present or not minimum <= len(present) <= MEMBERS_MAX:
@@ -239,17 +243,20 @@ def _next_promise(
     last = state.promise
     ballot = 0 if last is None else last.ballot
     others = servers.values()
+    is_promised = last is not None and (last.servers, last.backup) == (present, digest)
+    # `restore_ballot` keeps rising, so it applies only once, or the promises would never match.
+    least = max(ballot + 1, restore_ballot if digest and not is_promised else 0)
     # If another server promised the same set with a higher ballot, adopt that ballot.
     same = [
         other.ballot
         for other in others
-        if other.ballot > ballot and other.cluster == Promise(other.ballot, present, digest).cluster
+        if other.ballot >= least and other.cluster == Promise(other.ballot, present, digest).cluster
     ]
     if same:
         return Promise(max(same), present, digest)
-    if last is not None and (last.servers, last.backup) == (present, digest):
+    if is_promised:
         return None
-    return Promise(max([ballot, *(other.ballot for other in others)]) + 1, present, digest)
+    return Promise(max([least, *(other.ballot + 1 for other in others)]), present, digest)
 
 
 def _present(expect: int, servers: Mapping[str, Peer]) -> tuple[str, ...]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from attrs import evolve, frozen
@@ -71,9 +72,13 @@ class Discovery(NoShallowCopy):
             for example, `Path("backup").read_bytes`. All `expect` servers need the same one. It is
             called only to form a cluster, and then more than once. If it raises, or the backup is
             damaged, `update` reports a problem and retries.
+        epoch: The Unix time in seconds at `server.now`. Pass it with `backup`. The restored
+            cluster's log indexes then start above the time of the restore in microseconds, so a
+            second restore does not repeat them.
 
     Raises:
-        ValueError: The server has no storage, or its ID does not come from that storage.
+        ValueError: The server has no storage, or its ID does not come from that storage. Or
+            `backup` is given, and the server has the log of a cluster that was never restored.
     """
 
     def __init__(
@@ -82,6 +87,7 @@ class Discovery(NoShallowCopy):
         *,
         expect: int,
         backup: Callable[[], bytes | Iterable[bytes]] | None = None,
+        epoch: float | None = None,
     ) -> None:
         check_type(server, ReplicatedStateMachine, "server")
         if type(expect) is not int or not 0 <= expect <= MEMBERS_MAX:
@@ -95,8 +101,8 @@ class Discovery(NoShallowCopy):
         if " " in raft.cluster_id:
             raise ValueError(f"the cluster ID must not contain a space: {raft.cluster_id!r}")
         self._server, self._expect, self._identity = server, expect, identity
+        self._restore = Restore(server, backup, epoch)
         self._autopilot = Autopilot(server, confirm=self._confirm, may_vote=self._may_vote)
-        self._restore = Restore(server, backup)
         self._join_filter = JoinFilter(raft)
         server._raft_inbox.accepts = self._join_filter.admits  # noqa: SLF001
         self._is_led = False
@@ -257,8 +263,9 @@ class Discovery(NoShallowCopy):
                 None if cluster == state.cluster else evolve(state, cluster=cluster, founds=False)
             )
         if not state.cluster:
+            digest, ballot = partial(self._restore.digest, now), self._restore.ballot(now)
             return next_bootstrap_state(
-                state, self._expect, peers, backup=lambda: self._restore.digest(now)
+                state, self._expect, peers, backup=digest, restore_ballot=ballot
             )
         joined = None if is_chosen(state, peers) else join_instead(state, peers)
         return joined if joined and self._join_filter.may_join(joined.cluster) else None

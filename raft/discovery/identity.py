@@ -106,5 +106,5 @@ def server_id(name: str, storage: DiscoveryStorage, rng: Random) -> str:
 def restore_announcement(name: str) -> str:
     """Return a sample of a server's longest announcement: its promise to restore a backup."""
     id_ = f"{name}.{bytes(_RANDOM_BYTES).hex()}"
-    promise = Promise(ballot=999, servers=(id_,), backup="0" * BACKUP_DIGITS)
+    promise = Promise(ballot=10**12, servers=(id_,), backup="0" * BACKUP_DIGITS)
     return BootstrapState(id_, (promise,)).describe(MEMBERS_MAX, is_led=False).announcement

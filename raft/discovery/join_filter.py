@@ -2,8 +2,8 @@
 
 If two clusters are announced, the server cannot tell which is the old one, and joins neither. The
 new cluster may then disappear while its servers restart, so the server also remembers which one was
-restored more often. It learns that from the leaders' messages: each restore adds `INDEX_GAP` to the
-log indexes.
+restored last. It learns that from the leaders' messages: a restore raises the log indexes to
+`INDEX_GAP` or more, and above those of the cluster that it replaces.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ class JoinFilter:
         self._promised: set[str] = set()
         # The names of each cluster's live members; None before the first `observe`.
         self._clusters: dict[str, list[str]] | None = None
-        # Among the clusters whose messages were dropped: the highest number of restores, and the
-        # ID of a cluster with that number.
-        self._restores, self._latest = 0, ""
+        # Among the restored clusters whose messages were dropped: the highest log index, and the ID
+        # of its cluster.
+        self._highest, self._latest = INDEX_GAP, ""
 
     def observe(self, state: BootstrapState, peers: Mapping[str, Peer]) -> None:
         self._clusters = {}
@@ -45,7 +45,7 @@ class JoinFilter:
     def may_join(self, cluster: str) -> bool:
         if self._clusters is None:
             return False
-        is_latest = not self._restores or cluster == self._latest
+        is_latest = self._latest in ("", cluster)
         return cluster in self._promised or (is_latest and self._clusters.keys() <= {cluster})
 
     def admits(self, message: Message) -> bool:
@@ -54,8 +54,8 @@ class JoinFilter:
             return True
         if isinstance(message, (AppendEntries, InstallSnapshot)):
             index = message.prev_index if isinstance(message, AppendEntries) else message.index
-            if index // INDEX_GAP >= self._restores:
-                self._restores, self._latest = index // INDEX_GAP, cluster
+            if index >= self._highest:
+                self._highest, self._latest = index, cluster
         elif isinstance(message, Heartbeat) and message.to == self._raft.id:
             # The leader then sends an index. This server is its learner, so no quorum is affected.
             response = HeartbeatResponse(message.source, message.to, message.term, message.round)

@@ -3,6 +3,13 @@
 A server reads its backup twice, so that it never holds all of it in memory: to put the digest into
 its promise, and to write its first snapshot. A first server that has voted before then expects the
 snapshot from the leader, and reads its own backup only if that leader falls silent.
+
+Two restores of one backup must not use the same log indexes, from which applications derive fencing
+tokens. The first servers already agree on a ballot number, so a restore's ballot number is the Unix
+time in milliseconds, and the first index is a multiple of it.
+
+A promise has the last digits of the backup's SHA-256. Release 1.7 takes the first digits and
+ignores the ballot number, so it never agrees to a restore whose first index it would get wrong.
 """
 
 from __future__ import annotations
@@ -18,7 +25,12 @@ from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
 from raft.discovery.peers import BACKUP_DIGITS, Liveness, Peer, Stage
 from raft.membership.configuration import Configuration
 from raft.server.forcing import begin_log, complete_log
-from raft.statemachine.cluster.initial import InitialBackup
+from raft.statemachine.cluster.initial import (
+    FIRST_INDEX_MAX,
+    InitialBackup,
+    is_old_log,
+    old_log_error,
+)
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.replicated.state import ReplicaStatus
 from raft.wal.streaming import SnapshotFiles
@@ -29,6 +41,10 @@ _PAUSE_MAX: Final = 16
 _WAIT_FOR_LEADER: Final = 5
 #: Election timeouts without a leader after which a server reports that it lacks the backup.
 _REPORT_AFTER: Final = 10
+#: Log indexes for each millisecond. No cluster issues them that quickly.
+_INDEXES_PER_BALLOT: Final = 1000
+#: Up to this Unix time, in the year 2255, the first index is exact in JSON.
+_EPOCH_MAX: Final = 9 * 10**9
 _START_AGAIN: Final = "if no server has a log, empty the storages of all first servers"
 
 
@@ -36,7 +52,10 @@ class Restore:
     """Gives a new cluster its first state: the backup that `read` returns, or none."""
 
     def __init__(
-        self, server: ReplicatedStateMachine, read: Callable[[], bytes | Iterable[bytes]] | None
+        self,
+        server: ReplicatedStateMachine,
+        read: Callable[[], bytes | Iterable[bytes]] | None,
+        epoch: float | None,
     ) -> None:
         if read is not None and not callable(read):
             raise TypeError(
@@ -44,8 +63,14 @@ class Restore:
                 f" `Path(name).read_bytes`, not {type(read).__name__}"
             )
         check_plain(read, "backup")
+        if epoch is not None and not (type(epoch) in (int, float) and 0 <= epoch <= _EPOCH_MAX):
+            raise ValueError(f"epoch must be the Unix time in seconds, not {epoch!r}")
+        if read is not None and is_old_log(server.raft.snapshot, server.raft.last_index):
+            raise old_log_error("backup")
         self._server, self._read = server, read
+        self._clock_offset = None if epoch is None else epoch - server.now
         self._digest = "" if read is None else None
+        self._old_digest: str | None = None  # the digits that 1.7 takes
         self._problem = ""
         self._voted_at = inf
         self._started_at, self._retry_at, self._pause = server.now, -inf, 1
@@ -78,6 +103,10 @@ class Restore:
                 self._problem = ""
         return self._digest
 
+    def ballot(self, now: float) -> int:
+        """Return the lowest ballot number for a restore that begins now."""
+        return 0 if self._clock_offset is None else int(1000 * (now + self._clock_offset))
+
     def bootstrap(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> None:
         """Start Raft in the cluster that has been chosen, unless this server lacks its backup."""
         server, promised = self._server, state.kept_promise.backup
@@ -96,8 +125,9 @@ class Restore:
             server.handle_timeout(now)
             begin_log(raft._server, first)  # noqa: SLF001
         elif now >= self._retry_at and not self._awaits_leader(state, peers, now):
+            index = min(state.kept_promise.ballot * _INDEXES_PER_BALLOT, FIRST_INDEX_MAX)
             try:
-                self._restore(first, InitialBackup(self._chunks(promised)), now)
+                self._restore(first, InitialBackup(self._chunks(promised), index), now)
             except ValueError as error:
                 self._fail(error, now)
 
@@ -120,7 +150,9 @@ class Restore:
             yield self._problem
         for peer in peers.values() if own.stage is Stage.PROMISED else ():
             is_founder = peer.is_alive and (peer.stage, peer.expect) == (own.stage, own.expect)
-            if is_founder and peer.backup != own.backup:
+            if is_founder and peer.backup == self._old_digest:
+                yield f"{peer.name!r} runs an earlier release: upgrade it to restore the backup"
+            elif is_founder and peer.backup != own.backup:
                 yield (
                     f"{peer.name!r} has {_describe(peer.backup)}, but this server has"
                     f" {_describe(own.backup)}: restart them with the same `backup`"
@@ -169,8 +201,9 @@ class Restore:
                 yield bytes(chunk)
         except Exception as error:  # The caller's function may raise anything.
             raise ValueError(f"reading it raised {type(error).__name__}: {error}") from error
-        self._digest = digest.hexdigest()[:BACKUP_DIGITS]
-        if promised not in (None, self._digest):
+        digits = digest.hexdigest()
+        self._digest, self._old_digest = digits[-BACKUP_DIGITS:], digits[:BACKUP_DIGITS]
+        if promised not in (None, self._digest, self._old_digest):
             raise ValueError(
                 f"it has changed since this server agreed to restore {_describe(promised)}: put"
                 f" that one back; or, {_START_AGAIN}"
@@ -183,4 +216,4 @@ class Restore:
 
 
 def _describe(digest: str | None) -> str:
-    return f"the backup whose SHA-256 begins with {digest}" if digest else "no backup"
+    return f"the backup whose SHA-256 contains {digest}" if digest else "no backup"

@@ -253,9 +253,7 @@ class Groups(NoShallowCopy, Generic[M]):
         `state`. Their replicas on `hosts` are suspended until the new group has restored `state`
         and elected a leader. A replaced group is then deleted if it has shared a host with the new
         one, and is otherwise fenced once its former hosts lead to it. If the application cannot
-        restore `state`, the request fails and nothing is replaced. A backup that would repeat the
-        log indexes of a generation that this host knows gives a `RuntimeWarning`; see
-        `raft.statemachine.advance_backup`.
+        restore `state`, the request fails and nothing is replaced.
 
         Args:
             group: The group's name.
@@ -273,7 +271,9 @@ class Groups(NoShallowCopy, Generic[M]):
 
         Raises:
             ValueError: `hosts` lacks this host, this generation exists with other arguments, the
-                backup is damaged, or the group was started with `add`.
+                backup is damaged, or the group was started with `add`. Or the backup would repeat
+                the log indexes of a generation that this host knows; see
+                `raft.statemachine.advance_backup`.
         """
         request = Request(self._number - 1, context, self._deadline(timeout, now))
         request.is_open_ended = timeout == STALL_TIMEOUT

@@ -354,11 +354,13 @@ class Replicas(Generic[M]):
                     reason = str(Fenced.by(fence))
                     self._fail_request(name, request, FailureCode.GROUP_DROPPED, reason)
                     return
+            last_used = self._last_used_index(bootstrap)
+            bootstrap.check_not_repeating(last_used)
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
             bootstrap.warn_if_unversioned(machine)
             bootstrap.warn_if_unmarked(machine)
-            bootstrap.warn_if_repeating(machine, self._last_used_index(bootstrap))
+            bootstrap.warn_if_repeating(machine, last_used)
             if (old := self.groups.get(name)) is not None:
                 bootstrap.warn_if_incomplete(old.raft, old.applied)
             is_accepted = True

@@ -15,6 +15,8 @@ from raft.groups import Replica
 from raft.groups.monitoring.health import TWO_VOTERS
 from raft.membership.configuration import Configuration
 from raft.statemachine import InlineStateMachine, Settings
+from raft.statemachine.cluster.initial import INDEX_GAP
+from raft.statemachine.replicated.backups import read_backup
 from raft.testing.group_cluster import Call, GroupCluster, Ledger
 from raft.testing.invariants import InvariantBroken
 from raft.testing.transfer_chaos import TransferChaos
@@ -229,6 +231,8 @@ class GroupChaos:
         self._create_again(group)
 
     def _create(self, host: str, group: str, hosts: list[str], **options: Any) -> None:
+        if read_backup(iter([options.get("state") or b""]))[0] is not None:
+            options["first_index"] = 2 * INDEX_GAP * options["generation"]  # above all earlier ones
         with catch_warnings():  # The operator gives up the writes that a snapshot lacks.
             filterwarnings("ignore", ".* has not applied its last commands")
             filterwarnings("ignore", ".* will repeat log indexes")  # No client holds a token.

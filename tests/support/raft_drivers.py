@@ -118,9 +118,12 @@ class Servers(AsyncExitStack):
             **how | self.options | options,
         )
         started, stop = asyncio.Event(), self.stops.setdefault(name, asyncio.Event())
-        self.tasks[name] = asyncio.create_task(run())
+        self.tasks[name] = task = asyncio.create_task(run())
+        task.add_done_callback(lambda _: started.set())
         self.push_async_callback(self.stop, name)
         await started.wait()
+        if task.done():
+            await self.stop(name)  # raises the cause
         return driver
 
     def publish(self):

@@ -140,15 +140,22 @@ class Bootstrap:
                 stacklevel=5,
             )
 
+    def check_not_repeating(self, last_used: int) -> None:
+        """Refuse a backup that would continue below the last index of an earlier generation."""
+        if self.backup is not None and self.first_index < last_used:
+            raise ValueError(
+                f"the group {self.group!r} would repeat log indexes of an earlier generation, and"
+                " so its fencing tokens: pass the backup through `advance_backup`, with a backup of"
+                " that generation as `past`"
+            )
+
     def warn_if_repeating(self, machine: object, last_used: int) -> None:
         """A snapshot may only reuse the name, unless its application tracks restores."""
-        if self.chunks is None or self.first_index >= last_used:
-            return
-        if self.backup is not None or getattr(machine, "_marks_restores", False):
-            remedy = "the backup through `advance_backup`" if self.backup else "an `Applier.backup`"
+        is_repeating = self.chunks is not None and self.first_index < last_used
+        if is_repeating and getattr(machine, "_marks_restores", False):
             warn(
                 f"the group {self.group!r} will repeat log indexes of an earlier generation, and so"
-                f" its fencing tokens: pass {remedy}",
+                " its fencing tokens: pass an `Applier.backup`",
                 RuntimeWarning,
                 stacklevel=5,
             )

@@ -13,6 +13,7 @@ from raft.membership.configuration import Configuration
 from raft.statemachine.replicated.backups import BackupHeader, read_backup, write_backup
 from raft.statemachine.replicated.control import RESTORED_ENTRY, UNDECLARED, Control
 from raft.statemachine.replicated.state import ReplicaStatus, SessionState
+from raft.stored import Snapshot
 
 #: A snapshot header has seven bytes for the index; half of that range is left for the log.
 FIRST_INDEX_MAX = 1 << 55
@@ -55,6 +56,10 @@ class InitialState:
     def commands(self) -> tuple[bytes, ...]:
         """The payloads of the entries that follow the first snapshot; known after `snapshot`."""
         return () if self.backup is None else self.backup.commands
+
+    def is_backup(self) -> bool:
+        """Read the start of the state instead of `read`, and return whether it is a backup."""
+        return read_backup(iter(self._state))[0] is not None
 
     def with_predecessors(self, configuration: Configuration) -> Configuration:
         """Record in the first configuration where the backup comes from; known after `read`."""
@@ -105,8 +110,8 @@ class InitialState:
 class InitialBackup(InitialState):
     """An initial state that must be a backup, so that damage cannot pass for a snapshot."""
 
-    def __init__(self, chunks: Iterable[bytes]) -> None:
-        super().__init__(chunks, 1, None)
+    def __init__(self, chunks: Iterable[bytes], index: int = 1) -> None:
+        super().__init__(chunks, index, None)
 
     def read(self) -> Iterator[bytes]:
         chunks = super().read()
@@ -115,15 +120,32 @@ class InitialBackup(InitialState):
         return chunks
 
 
+def is_old_log(snapshot: Snapshot | None, last_index: int) -> bool:
+    """Return whether a server has a log, and its cluster did not start from a backup."""
+    # Every configuration of a restored cluster follows the gap. Not all releases have recorded
+    # `Configuration.predecessors`.
+    return last_index > 0 if snapshot is None else snapshot.configuration_index < INDEX_GAP
+
+
+def old_log_error(argument: str) -> ValueError:
+    """Return the error for a backup that `is_old_log` keeps from being restored."""
+    return ValueError(
+        f"cannot restore `{argument}`, because the storage has the log of a cluster that was never"
+        " restored: to restore the backup, stop all servers and move their logs away; to keep the"
+        f" log, start without `{argument}`"
+    )
+
+
 def advance_backup(backup: bytes, *, past: bytes) -> bytes:
     """Return a copy of `backup` for replacing a cluster that was restored after it was taken.
 
-    Restored as it is, `backup` would repeat that cluster's log indexes, and so the revisions,
+    Restored as it is, `backup` could repeat that cluster's log indexes, and so the revisions,
     session IDs and fencing tokens of a `kvstore.Replica`. The copy continues above them.
 
     Args:
         backup: The result of `Applier.backup`.
-        past: The data from which that cluster was restored, or any backup of that cluster.
+        past: A backup of that cluster. If it was a group, or was restored without discovery, the
+            data from which it was restored is enough.
 
     Raises:
         ValueError: An argument is damaged, or is not a backup.

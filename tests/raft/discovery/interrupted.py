@@ -42,6 +42,7 @@ class Servers:
                 own.pop("expect", None),
                 own.pop("backup", None),
             )
+            epoch = own.pop("epoch", None)
             id_ = name if expect is None else server_id(name, storage, self.rng)
             self.servers[name] = server = InlineStateMachine(
                 own.pop("make", Ledger)(),
@@ -53,7 +54,9 @@ class Servers:
                 **own,
             )
             if expect is not None:
-                self.discoveries[name] = Discovery(server, expect=expect, backup=backup)
+                self.discoveries[name] = Discovery(
+                    server, expect=expect, backup=backup, epoch=epoch
+                )
                 self.views[name] = {}
         return self
 

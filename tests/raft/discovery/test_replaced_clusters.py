@@ -144,6 +144,22 @@ def test_an_empty_server_waits_while_the_restored_cluster_is_down():
     assert servers.start("c").commit("c", b"new")
 
 
+@pytest.mark.parametrize("later", "ab")
+def test_an_empty_server_tells_which_of_two_restores_came_later(later):
+    backup, servers = backup_of(cluster(1)), Servers()
+    for name in "ab":
+        epoch = 1_800_000_000 + 60 * (name == later)
+        servers.form(name, expect=1, backup=lambda: backup, epoch=epoch)
+        servers.crash(name)
+    servers.start("a").start("b").run(2)
+    servers.start("c", expect=0).views["c"] = dict(servers.registry)
+    servers.run(3)
+    servers.crash(later)
+    servers.run(10)
+
+    assert not servers["c"].raft.cluster_id
+
+
 def test_an_empty_server_counts_a_cluster_that_has_no_leader_yet():
     old, new = Hosts("a", expect=1).settle(), Hosts("xyz")
     new.run_until(lambda: "founding" in new.registry.get("x", ""))

@@ -8,14 +8,16 @@ import pytest
 
 from raft import Config
 from raft.discovery import Discovery, server_id
+from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.discovery import promised_to_restore
-from raft.discovery.identity import restore_announcement
+from raft.discovery.identity import Identity, restore_announcement
 from raft.statemachine import Applier, InlineStateMachine, ReplicatedStateMachine, Task
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage
 from tests.raft.discovery.hosts import STEP, Hosts, Journal, new_server, new_storage
 
 CONFIG = Config(heartbeat_interval=0.25)
+EPOCH = 1_800_000_000
 
 
 @cache
@@ -55,8 +57,9 @@ class Plain(ReplicatedStateMachine):
 
 
 class Restoring(Hosts):
-    def __init__(self, files=(), *, kind=InlineStateMachine, streams=False, seed=0):
+    def __init__(self, files=(), *, kind=InlineStateMachine, streams=False, seed=0, clocks=()):
         super().__init__(seed=seed)
+        self.clocks = dict.fromkeys("abcd", EPOCH) | dict(clocks)  # the Unix time at `now` 0
         self.files, self.kind, self.streams, self.snapshots = dict(files), kind, streams, {}
         for name in self.files:
             self.start(name)
@@ -68,7 +71,8 @@ class Restoring(Hosts):
             storage = StreamingStorage(storage, files)
         id_, options = server_id(name, storage, self.rng), {"rng": self.rng, "now": self.now}
         server = self.kind(application(), id_, CONFIG, storage=storage, **options)
-        self.discoveries[name] = Discovery(server, expect=expect, backup=self.files.get(name))
+        backup, epoch = self.files.get(name), self.clocks[name] and self.clocks[name] + self.now
+        self.discoveries[name] = Discovery(server, expect=expect, backup=backup, epoch=epoch)
         self.servers[name], self.views[name] = server, {}
 
     def restart(self, name):
@@ -149,7 +153,7 @@ def test_founders_that_disagree_say_why_until_one_is_corrected(other):
     assert not hosts.clusters
     for name in "abc":
         assert "same `backup`" in hosts.discoveries[name].problems[0]
-        assert sha256(backup_of(b"old")).hexdigest()[:16] in hosts.discoveries[name].problems[0]
+        assert sha256(backup_of(b"old")).hexdigest()[-16:] in hosts.discoveries[name].problems[0]
     assert ("'c' has no backup" in hosts.problems["a"][0]) == (other is None)
 
     hosts.files["c"] = File()
@@ -221,6 +225,97 @@ def test_a_backup_of_an_unsupported_version_is_reported():
 def test_the_backup_must_be_a_function():
     with pytest.raises(TypeError, match="read_bytes"):
         Discovery(new_server("a", new_storage()), expect=3, backup=b"data")
+
+
+def first_index(hosts):
+    (index,) = {each.raft.snapshot.index for each in hosts.servers.values()}
+    return index
+
+
+@pytest.mark.parametrize(
+    "clocks",
+    [{}, {"a": EPOCH - 3600}, {"c": EPOCH - 3600}, {"c": None}, {"b": 0.5, "c": 0.5}],
+    ids=str,
+)
+def test_the_first_index_is_the_time_of_the_restore(clocks):
+    hosts = Restoring(dict.fromkeys("ab", File()), clocks=clocks)
+    hosts.run(10)
+    hosts.files["c"] = File()
+    hosts.start("c")
+    hosts.assert_all_have(b"old")
+
+    assert EPOCH + 10 <= first_index(hosts) / 1e6 <= EPOCH + hosts.now
+
+
+def test_two_restores_within_a_second_share_no_index():
+    first = Restoring(founders()).settle()
+    second = Restoring(founders(), clocks=dict.fromkeys("abc", EPOCH + 0.01)).settle()
+
+    assert first_index(second) > first.servers["a"].raft.last_index
+
+
+def test_a_restore_continues_above_a_backup_that_is_ahead_of_the_clock():
+    first = Restoring(founders()).settle()
+    backup = first.servers["a"].applier.backup()
+    second = Restoring(dict.fromkeys("abc", lambda: backup), clocks=dict.fromkeys("abc", 1.0))
+
+    assert first_index(second.settle()) >= first_index(first) + 2**32
+
+
+def test_a_cluster_without_a_backup_ignores_the_clock():
+    hosts = Restoring(dict.fromkeys("abc")).settle()
+
+    assert hosts.servers["a"].raft.last_index < 10
+    assert all(len(text) < 50 for text in hosts.registry.values())
+
+
+@pytest.mark.parametrize("epoch", [EPOCH * 1000, -1, float("nan"), "now", True])
+def test_the_epoch_must_be_in_seconds(epoch):
+    with pytest.raises(ValueError, match="Unix time in seconds"):
+        Discovery(new_server("a", new_storage()), expect=3, backup=File(), epoch=epoch)
+
+
+def promise_as_1_7(hosts):
+    """Return the IDs of three new servers, and the promise that 1.7 makes for them."""
+    ids = tuple(server_id(name, new_storage(hosts.disks[name]), hosts.rng) for name in "abc")
+    return ids, Promise(1, ids, sha256(backup_of(b"old")).hexdigest()[:16])
+
+
+def test_a_restore_that_1_7_began_keeps_its_first_index():
+    hosts = Restoring()
+    (ids, promise), hosts.files = promise_as_1_7(hosts), founders()
+    for name, id_ in zip("abc", ids, strict=True):
+        state = BootstrapState(id_, (promise,), promise.cluster, founds=True)
+        Identity(state).save(new_storage(hosts.disks[name]))
+        hosts.start(name)
+    hosts.assert_all_have(b"old")
+
+    assert hosts.clusters == {promise.cluster}
+    assert 2**32 < first_index(hosts) < 2**32 + 10
+
+
+def test_a_first_server_of_1_7_is_named():
+    hosts = Restoring()
+    (ids, promise), hosts.files = promise_as_1_7(hosts), founders()
+    hosts.registry["c"] = BootstrapState(ids[2], (promise,)).describe(3, is_led=False).announcement
+    hosts.start("a")
+    hosts.start("b")
+    hosts.run(3)
+
+    assert not hosts.clusters
+    assert hosts.problems["a"] == ["'c' runs an earlier release: upgrade it to restore the backup"]
+
+
+def test_a_backup_beside_the_log_of_a_cluster_that_was_never_restored_is_refused():
+    hosts = Restoring(dict.fromkeys("abc")).settle()
+    hosts.write("a", b"kept")
+    hosts.files["a"] = File()
+    with pytest.raises(ValueError, match="cannot restore `backup`"):
+        hosts.restart("a")
+
+    hosts.files["a"] = None
+    hosts.start("a")
+    hosts.assert_all_have(b"kept")
 
 
 def until_chosen_without(hosts, name):

@@ -217,7 +217,7 @@ def test_a_backup_whose_last_command_fails_keeps_the_survivor(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("replica", ["runs", "has failed", "has moved"])
-def test_a_second_restore_warns_unless_the_backup_is_advanced(replica, monkeypatch):
+def test_a_second_restore_is_refused_unless_the_backup_is_advanced(replica, monkeypatch):
     hosts = Hosts()
     backup = hosts.backup("a")
     hosts.do("a", "create", ABC, generation=2, state=backup)
@@ -231,8 +231,10 @@ def test_a_second_restore_warns_unless_the_backup_is_advanced(replica, monkeypat
             break_make(hosts, patch)
             hosts.restart("a")
 
-    with pytest.raises(RuntimeWarning, match="advance_backup"):
-        hosts.request("a", "create", "g", ABC, generation=3, state=backup)
+    with monkeypatch.context() as patch:
+        break_make(hosts, patch)  # The refusal must precede `make`, which may open a database.
+        with pytest.raises(ValueError, match="advance_backup"):
+            hosts.request("a", "create", "g", ABC, generation=3, state=backup)
 
     hosts.do("a", "create", ABC, generation=3, state=advance_backup(backup, past=backup))
     assert hosts.raft("a").first_index > used

@@ -6,8 +6,9 @@ import logging
 import threading
 import time
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from random import Random
+from unittest import mock
 
 import attrs
 import pytest
@@ -417,13 +418,13 @@ async def test_a_server_that_joins_instead_of_restoring_warns(
         await asyncio.sleep(5)
         assert warnings == ignored_backups(caplog)
         await servers.stop("a")
-        await (await servers.start("a", expect=expect, backup=lambda: backup)).ready()
+        with nullcontext() if was_restored else pytest.raises(ValueError, match="never restored"):
+            await (await servers.start("a", expect=expect, backup=lambda: backup)).ready()
 
-    assert ignored_backups(caplog) == [
-        "a: `backup` is not restored, because this server has joined an existing cluster",
-        "a: `backup` is not restored, because the storage has a log",
+    assert warnings == [
+        "a: `backup` is not restored, because this server has joined an existing cluster"
     ]
-    assert len(warnings) == 1
+    assert len(ignored_backups(caplog)) == 1 + was_restored
 
 
 @pytest.mark.slow
@@ -458,7 +459,8 @@ async def test_a_founder_that_restarts_during_a_restore_does_not_warn(cluster, c
     async with Servers(discovered=True, backup=lambda: backup) as servers:
         servers.publish = lambda: None
         for name in NAMES:
-            await servers.start(name)
+            with mock.patch("time.time", return_value=time.time() + 60 * (name == "c")):
+                await servers.start(name)  # The others adopt the ballot of the latest clock.
         await asyncio.sleep(1)
         servers["c"].discover(servers.alive.values())  # It promises, and sees no other promise.
         await asyncio.sleep(1)

@@ -170,8 +170,9 @@ async def test_a_backup_from_a_restarted_host_has_every_acknowledged_command(clu
 
         assert await hosts.values(names="ab") == [20, 20]
         assert hosts["a"].status().groups["g"].generation == 2
-        with pytest.warns(RuntimeWarning, match="advance_backup"):
+        with pytest.raises(ValueError, match="advance_backup"):
             await hosts["a"].create("g", ABC, generation=3, state=backup)
+        assert await hosts["a"].submit("g", b"1") == b"21"
 
 
 @virtual
