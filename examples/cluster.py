@@ -39,6 +39,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         help="protocol of the cluster to join: Serf, or plain memberlist (default serf)",
     )
     add("--key", type=secret, metavar="BASE64", help="encrypt gossip with this key")
+    add("--plaintext", action="store_true", help="allow a --bind beyond loopback without a key")
     add(
         "--bind",
         type=bind_address,

@@ -7,7 +7,9 @@
 
 Each range of keys is a Raft group on a `GroupsDriver`, and replicates a `kvstore.Store`. Gossip
 (`shoal.Member`) finds the hosts and publishes which one leads which range. A hash ring of the live
-hosts decides where each range belongs. Needs aiohttp. Nothing is authenticated.
+hosts decides where each range belongs. Needs aiohttp.
+
+Nothing is authenticated or encrypted, so use a private network.
 """
 
 import asyncio
@@ -211,7 +213,9 @@ def ask(address: str, *request: str, retry_for: float = 30) -> Any:
 async def main(options: Namespace) -> None:
     """Run one host."""
     tags, (ip, _, port) = {"store": options.address}, options.address.rpartition(":")
-    member = shoal.Member(options.name, bind=options.gossip, join=options.join, tags=tags)
+    member = shoal.Member(
+        options.name, bind=options.gossip, join=options.join, tags=tags, plaintext=True
+    )
     client = ClientSession(connector=TCPConnector(limit=0))
     async with client, member, AsyncExitStack() as stack:
         host = Host(member, client, options.split_at)

@@ -3,11 +3,13 @@
     python trio_driver.py ann 127.0.0.1:7946 &
     python trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946 &
 
+Beyond loopback, set `KEY` to the same output of `openssl rand -hex 32` for all members.
 `docs/how-to/driver.md` lists what a driver has to do for each effect. Needs `trio`.
 """
 
 from __future__ import annotations
 
+import os
 import signal
 from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import Callable
@@ -23,6 +25,7 @@ from memberlist import (
     Address,
     CloseStream,
     Config,
+    Keyring,
     Memberlist,
     MemberlistLeft,
     OpenStream,
@@ -30,6 +33,7 @@ from memberlist import (
     SendStream,
     parse_address,
 )
+from shoal.drivers.exposure import check_secured
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
@@ -92,12 +96,20 @@ class Driver(Generic[_M]):
         on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
+        *,
+        plaintext: bool = False,
     ) -> None:
         if iscoroutinefunction(on_event):
             raise TypeError("`on_event` must be a plain function: it is never awaited")
         self._udp, self._tcp = bind(host, port)
         self.address = local_address(self._tcp)
-        self.machine = make(self.address, trio.current_time())
+        try:
+            self.machine = make(self.address, trio.current_time())
+            check_secured(self.machine, self.address, plaintext=plaintext)
+        except BaseException:
+            self._udp.close()
+            self._tcp.close()
+            raise
         self._on_event = on_event
         self._is_notifying = False
         self._streams: dict[int, Stream] = {}
@@ -250,7 +262,8 @@ async def main(name: str, address: str, *seeds: str) -> None:
             left.set()
 
     def make(bound: Address, now: float) -> Memberlist:
-        return Memberlist(name, bound, Config.lan(), rng=Random(), now=now)
+        keyring = Keyring([bytes.fromhex(key)]) if (key := os.environ.get("KEY")) else None
+        return Memberlist(name, bound, Config.lan(), rng=Random(), now=now, keyring=keyring)
 
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:

@@ -191,6 +191,7 @@ class Memberlist:
         self._messages = Messages(self._core) if by_name else None
         self._transport = self._messages or Sockets(self._core)
         self._check_peer: Callable[[Any], Address] = check_peer if by_name else check_seed
+        self._keyring = keyring
         self._packets = packets = _packet_codec(config, keyring, entropy)
         self._news = Dissemination(self._core, self._table, packets, self._transport)
         self._check_meta(meta)
@@ -290,6 +291,11 @@ class Memberlist:
     def member(self, name: str) -> Node | None:
         """Return the member `name`, even if it is dead or has left; None if it is unknown. O(1)."""
         return self._table.get(check_text(name, "name"))
+
+    @property
+    def has_key(self) -> bool:
+        """Whether this member has an encryption key."""
+        return self._keyring is not None and bool(self._keyring.keys)
 
     @property
     def health(self) -> int:

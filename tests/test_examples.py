@@ -103,7 +103,7 @@ LONG = {
     "cron": ["does run 2"],
     "fastapi_raft": [
         "caught up",
-        "export SECRET=s EXPECT=1",
+        "export SECRET=$(openssl rand -hex 32) EXPECT=1",
         "python fastapi_raft.py a data/a a=127.0.0.1:8001 &",
     ],
     "fastapi_service": ['"seat":'],

@@ -8,7 +8,7 @@ Read the files in this order. The first six do no I/O, and `test_registry.py` si
     catalogue.py   decides what the servers write to the store
     server.py      replicates the store, and answers requests
     client.py      retries a request until a server answers
-    udp.py         the socket, the clock and the signals
+    udp.py         the socket and its encryption, the clock and the signals
     cli.py         the command line
     demo.py        the demonstration
 

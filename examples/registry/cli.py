@@ -1,6 +1,6 @@
 """A service registry. Without arguments, it runs a demonstration.
 
-Messages are not authenticated, so use a private network.
+Beyond loopback, set KEY to the same output of `openssl rand -hex 32` for all processes.
 """
 
 import sys
@@ -18,7 +18,7 @@ from .demo import demonstrate
 from .member import DEFAULT_SERVERS
 from .messages import Deploy, Error, Listing, Lookup, named
 from .server import Server
-from .udp import Driver, Stopped, parse_address
+from .udp import Driver, Stopped, parse_address, read_keys
 
 
 def run_server(driver: Driver, args: Namespace) -> None:
@@ -82,7 +82,7 @@ def member_name(text: str) -> str:
 def parse_arguments() -> Namespace:
     parser = ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
     parser.set_defaults(
-        run=lambda driver, _: demonstrate(driver), address="127.0.0.1:0", registry=None
+        run=lambda driver, _: demonstrate(driver), address="127.0.0.1:0", registry=None, servers=[]
     )
     commands = parser.add_subparsers()
 
@@ -100,11 +100,11 @@ def parse_arguments() -> Namespace:
     command.add_argument("service")
     command.add_argument("--near", type=member_name, metavar="IP:PORT", help="your host's agent")
     command.add_argument("--watch", action="store_true", help="list them again after each change")
-    command.set_defaults(run=look_up, address="0.0.0.0:0")
+    command.set_defaults(run=look_up, address=None)
 
     command = commands.add_parser("deploy", help="announce a version to all agents")
     command.add_argument("version")
-    command.set_defaults(run=deploy, address="0.0.0.0:0")
+    command.set_defaults(run=deploy, address=None)
 
     for command in commands.choices.values():
         command.add_argument("--registry", metavar="NAME", help="the same for all its commands")
@@ -128,7 +128,9 @@ def main() -> None:
     args = parse_arguments()
     try:
         named(args.registry)  # A bad name must not create a directory.
-        with closing(Driver(args.address)) as driver:
+        has_key = read_keys(args.servers)
+        address = args.address or ("0.0.0.0:0" if has_key else "127.0.0.1:0")  # for a client
+        with closing(Driver(address)) as driver:
             args.run(driver, args)
     except (OSError, ValueError, DirectoryInUse, raft.RaftError) as error:
         sys.exit(f"error: {error}")

@@ -1,5 +1,9 @@
-"""The driver: runs a server, an agent or a client on a UDP socket and the real clock."""
+"""The driver: runs a server, an agent or a client on a UDP socket and the real clock.
 
+It encrypts and authenticates every datagram with the keys in the environment variable `KEY`.
+"""
+
+import os
 import signal
 import socket
 from collections.abc import Callable
@@ -7,11 +11,13 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 from time import monotonic
 
-from memberlist import SendMessage
+from memberlist import DecodeError, Keyring, SendMessage
 
 from .client import Client
 from .member import Member
 from .messages import Reply, Request
+
+PURPOSE = b"registry"  # Another program with the same key cannot be mistaken for a peer.
 
 
 class Stopped(SystemExit):
@@ -22,6 +28,7 @@ class Driver:
     """Owns a process's socket, and its handlers for Ctrl-C and SIGTERM."""
 
     def __init__(self, address: str) -> None:
+        self._keyring = read_keys([address])
         # An exception from a handler could interrupt a state machine, so `run` raises it later.
         self._signals: list[int] = []
         for each in signal.SIGINT, signal.SIGTERM:
@@ -51,7 +58,7 @@ class Driver:
             for output in iter(machine.poll, None):
                 if isinstance(output, SendMessage):
                     with suppress(OSError, ValueError):  # The protocols tolerate a lost datagram.
-                        self._udp.sendto(output.data, parse_address(output.name))
+                        self._udp.sendto(self._seal(output.data), parse_address(output.name))
                 elif isinstance(output, str):
                     print(output, flush=True)
             if until():
@@ -59,7 +66,10 @@ class Driver:
             self._udp.settimeout(min(max(machine.next_timeout() - monotonic(), 0.001), 0.1))
             try:
                 data, (host, port) = self._udp.recvfrom(65536)
-            except (TimeoutError, ConnectionResetError):  # Windows reports a dead peer here.
+                if self._keyring:
+                    data = self._keyring.open(data, PURPOSE)
+            # Windows reports a dead peer as a reset. `DecodeError` means that no key fits.
+            except (TimeoutError, ConnectionResetError, DecodeError):
                 continue
             machine.receive(data, f"{host}:{port}", monotonic())
         raise Stopped(128 + self._signals.pop())
@@ -70,6 +80,23 @@ class Driver:
         self.run(client, until=lambda: client.reply)
         assert client.reply is not None
         return client.reply
+
+    def _seal(self, data: bytes) -> bytes:
+        return self._keyring.seal(data, PURPOSE, os.urandom(12)) if self._keyring else data
+
+
+def read_keys(addresses: list[str]) -> Keyring:
+    """Return the keys in `KEY`. Only a process that stays on loopback `addresses` may have none."""
+    advice = "set KEY to the same output of `openssl rand -hex 32` for all processes"
+    try:
+        keys = [bytes.fromhex(key) for key in os.environ.get("KEY", "").split(",") if key]
+        keyring = Keyring(keys)
+    except ValueError:
+        raise ValueError(f"KEY is not a key: {advice}") from None
+    for address in addresses:
+        if not keyring and not IPv4Address(parse_address(address)[0]).is_loopback:
+            raise ValueError(f"{address} is beyond loopback: {advice}")
+    return keyring
 
 
 def parse_address(name: str) -> tuple[str, int]:

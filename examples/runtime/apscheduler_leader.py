@@ -8,6 +8,7 @@ Runs that are due while there is no leader are skipped.
 """
 
 import asyncio
+import os
 import signal
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
@@ -15,6 +16,8 @@ from contextlib import suppress
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 
 import shoal
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 
 async def report(name: str, token: int) -> None:
@@ -53,7 +56,9 @@ async def main(name: str, address: str, *others: str) -> None:
     stopping, loop = asyncio.Event(), asyncio.get_running_loop()
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopping.set))
-    async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
+    async with shoal.Node(
+        name, directory=name, bind=address, join=others, key=KEY, expect=3
+    ) as node:
         await lead(node, stopping)
 
 

@@ -10,6 +10,7 @@ Tasks that are due while there is no leader are skipped.
 """
 
 import logging
+import os
 import signal
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
@@ -22,6 +23,7 @@ from celery.beat import Scheduler
 
 import shoal.sync
 
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 app = Celery("celery_beat")
 app.conf.beat_schedule = {"every-second": {"task": "report", "schedule": 1.0}}
 
@@ -54,7 +56,9 @@ def main(name: str, address: str, *others: str) -> None:
     stopping = Event()
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda *_: stopping.set())
-    with shoal.sync.Node(name, directory=name, bind=address, join=others, expect=3) as node:
+    with shoal.sync.Node(
+        name, directory=name, bind=address, join=others, key=KEY, expect=3
+    ) as node:
         lead(node, stopping)
 
 

@@ -9,12 +9,14 @@ python cron.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
+import os
 import signal
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
 
 import shoal
 
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 stopping = asyncio.Event()
 
 
@@ -28,7 +30,9 @@ async def main(name: str, address: str, *others: str) -> None:
             print(f"{name} does run {count + 1}, of second {now}", flush=True)
         await asyncio.sleep(1 - time.time() % 1)
 
-    async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
+    async with shoal.Node(
+        name, directory=name, bind=address, join=others, key=KEY, expect=3
+    ) as node:
         await node.election("cron", ttl=2.0).lead().work(job, interval=0, stop=stopping)
 
 

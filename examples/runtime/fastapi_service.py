@@ -8,6 +8,7 @@
 `test_fastapi_service.py` runs the service unchanged under faults, with HTTP clients.
 """
 
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -19,6 +20,8 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel
 
 import shoal
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 
 class Order(BaseModel):
@@ -75,7 +78,7 @@ def create_app(node: shoal.Node) -> FastAPI:
 
 def main(name: str, address: str, *others: str) -> None:
     """Serve HTTP on port 8000 of the node's address."""
-    node = shoal.Node(name, directory=name, bind=address, join=others, expect=3)
+    node = shoal.Node(name, directory=name, bind=address, join=others, key=KEY, expect=3)
     uvicorn.run(create_app(node), host=address.rpartition(":")[0], port=8000, access_log=False)
 
 

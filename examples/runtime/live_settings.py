@@ -7,11 +7,14 @@ python live_settings.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 
 import asyncio
 import json
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 from random import random, randrange
 
 import shoal
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 
 async def follow(node: shoal.Node) -> None:
@@ -34,7 +37,9 @@ async def change(node: shoal.Node) -> None:
 
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers."""
-    async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
+    async with shoal.Node(
+        name, directory=name, bind=address, join=others, key=KEY, expect=3
+    ) as node:
         await asyncio.gather(follow(node), change(node))
 
 

@@ -6,6 +6,7 @@ python seats.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 from random import random
@@ -13,6 +14,8 @@ from uuid import uuid4
 
 import shoal
 from kvstore import Put
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 SEATS = 1000
 
@@ -42,7 +45,7 @@ async def sell(node: shoal.Node, order: str) -> int:
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers, and place an order occasionally."""
     async with shoal.Node(
-        name, directory=name, bind=address, join=others, expect=3, timeout=2.0
+        name, directory=name, bind=address, join=others, key=KEY, expect=3, timeout=2.0
     ) as node:
         while True:
             order = uuid4().hex[:8]

@@ -8,6 +8,7 @@
 Values are not replicated: when a process joins or leaves, the keys that move become cache misses.
 """
 
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -17,6 +18,8 @@ import uvicorn
 from fastapi import FastAPI, Request, Response
 
 import shoal
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 
 def create_app(member: shoal.Member) -> FastAPI:
@@ -57,7 +60,7 @@ def main(name: str, http_port: str, address: str, *others: str) -> None:
     """Serve HTTP on the host of the member's address, and announce the URL in a tag."""
     host = address.rpartition(":")[0]
     tags = {"role": "cache", "url": f"http://{host}:{http_port}"}
-    member = shoal.Member(name, bind=address, join=others, tags=tags)
+    member = shoal.Member(name, bind=address, join=others, key=KEY, tags=tags)
     uvicorn.run(create_app(member), host=host, port=int(http_port), access_log=False)
 
 

@@ -6,12 +6,15 @@ python work_queue.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 from random import random
 from uuid import uuid4
 
 import shoal
+
+KEY = os.environ.get("SHOAL_KEY")  # required beyond loopback
 
 
 async def work(node: shoal.Node) -> None:
@@ -38,7 +41,7 @@ async def order(node: shoal.Node) -> None:
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers."""
     async with (
-        shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node,
+        shoal.Node(name, directory=name, bind=address, join=others, key=KEY, expect=3) as node,
         asyncio.TaskGroup() as group,
     ):
         group.create_task(work(node))

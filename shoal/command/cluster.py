@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Sequence
 
 from shoal.demos.cluster.play import Options, run
+from shoal.drivers.exposure import check_exposure
 from shoal.process.arguments import Parser, address, bind_address, count, seconds, secret
 from shoal.serf.settings import PROFILES
 
@@ -35,6 +36,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         help="protocol of the cluster to join: Serf, or plain memberlist (default serf)",
     )
     add("--key", type=secret, metavar="BASE64", help="encrypt gossip with this key")
+    add("--plaintext", action="store_true", help="allow a --bind beyond loopback without a key")
     add(
         "--bind",
         type=bind_address,
@@ -71,12 +73,19 @@ def play(options: argparse.Namespace, parser: Parser) -> int:
 
 
 def check(options: argparse.Namespace, parser: Parser) -> None:
-    """Exit with a usage error if a member's port would exceed 65535, or `--name` is invalid."""
+    """Exit with a usage error if `--bind` or `--name` cannot be used."""
     last_port = options.bind[1] + options.members - 1
     if last_port > 65535:
         parser.error(
             f"argument --bind: the last member would have port {last_port}, but the maximum is "
             "65535"
         )
+    try:
+        remedy = "set --key or, on a private network, --plaintext"
+        check_exposure(
+            options.bind[0], remedy, has_key=bool(options.key), plaintext=options.plaintext
+        )
+    except ValueError as error:
+        parser.error(str(error))
     if not options.name or len(options.name.encode()) > 100:
         parser.error("argument --name: must be 1 to 100 bytes")

@@ -57,6 +57,7 @@ def main(arguments: Sequence[str], program: str) -> int:
             advertise=options.advertise,
             join=[seed.strip() for seeds in options.join for seed in seeds.split(",")],
             key=options.key,
+            plaintext=options.plaintext,
             profile=options.profile,
             tags=dict(options.tag),
             tls=tls_files(options),
@@ -175,6 +176,12 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         metavar="BASE64",
         help="encrypt gossip and connections to the store with this key (default: $SHOAL_KEY)",
     )
+    add(
+        "--plaintext",
+        action="store_true",
+        help="allow a --bind beyond loopback without a key; any host that reaches the ports can "
+        "then join the cluster and, without certificates, read and change the store",
+    )
     for flag, what in (
         ("ca", "certificate authority for mutual TLS on the store's port (gossip uses --key)"),
         ("cert", "certificate of this server"),
@@ -253,12 +260,14 @@ def with_flags(text: str) -> str:
 
     >>> with_flags("bind='x:y': not a port"), with_flags("choose another store_port=")
     ("--bind 'x:y': not a port", 'choose another --store-port')
+    >>> with_flags("or plaintext=True")
+    'or --plaintext'
     """
 
     def flag(argument: re.Match[str]) -> str:
         return "--" + argument[1].replace("_", "-") + (" '" if argument[2] else "")
 
-    return re.sub(r"\b([a-z_]+)=('?)", flag, text)
+    return re.sub(r"\b([a-z_]+)=(?:True\b)?('?)", flag, text)
 
 
 def state_of(node: Node) -> str:

@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeVar, cast
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
 from shoal import timeouts
+from shoal.drivers.exposure import check_secured
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
@@ -85,12 +86,19 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
+        *,
+        plaintext: bool = False,
     ) -> Driver[_M]:
         """Bind the sockets, create the state machine with `make(address, now)`, and run it.
+
+        Unless `host` is a loopback address, the member needs a key. `plaintext=True` waives that,
+        so that any host that reaches the port can join. The state machine is a `Memberlist`, or has
+        one as its attribute `membership`.
 
         Raises:
             OSError: The address can't be bound.
             TypeError: `make` or `on_event` is async.
+            ValueError: The member needs a key, and has none.
         """
         check_plain(make, "make")
         check_plain(on_event, "on_event")
@@ -99,7 +107,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         driver: Driver[_M] | None = None
         try:
             loop = asyncio.get_running_loop()
-            driver = cls(make(address, loop.time()), address, on_event)
+            machine = make(address, loop.time())
+            check_secured(machine, address, plaintext=plaintext)
+            driver = cls(machine, address, on_event)
             await loop.create_datagram_endpoint(lambda: driver, sock=udp)
             driver._acceptor = Acceptor(
                 tcp, driver._new_stream, warn, batch=ACCEPT_BATCH, for_peers=True

@@ -78,7 +78,10 @@ class GossipDiscovery:
             bound address. It is required for the host `0.0.0.0` or `::`.
         tags: This member's other tags, such as the port of your transport. A warning is logged if
             they leave too little room for the announcement during a restore.
-        keyring: The encryption keys. Without them, any host can join the pool.
+        keyring: The encryption keys. Unless `address` is a loopback address, `run` raises
+            `ValueError` without a key.
+        plaintext: Allow any address without a key. Any host that reaches the port can then add or
+            retire servers.
         config: The settings of `memberlist`. Derive them with `GossipDiscovery.CONFIG.changed`.
         on_members: Called with all members, each a `serfevents.Member`, after each packet or
             state exchange that changes any. They include this member, and those that have failed
@@ -105,6 +108,7 @@ class GossipDiscovery:
         advertise: Address | None = None,
         tags: Mapping[str, str] | None = None,
         keyring: memberlist.Keyring | None = None,
+        plaintext: bool = False,
         config: memberlist.Config = CONFIG,
         on_members: Callable[[tuple[Member, ...]], object] | None = None,
         on_event: Callable[[Any], object] | None = None,
@@ -132,7 +136,7 @@ class GossipDiscovery:
         self._advertise = None if advertise is None else check_address(advertise)
         self._options = {"tags": dict(tags or {}), "keyring": keyring, "config": config, **options}
         self._on_members, self._user_on_event = on_members, on_event
-        self._announcement = ""
+        self._announcement, self._plaintext = "", plaintext
         self._members: tuple[Member, ...] = ()  # of the last call of `on_members`
         self._server_names: dict[str, None] = {}  # the members that have the tag
         self._discovering: asyncio.Handle | None = None
@@ -171,7 +175,9 @@ class GossipDiscovery:
         def on_event(event: object) -> None:
             (self._on_event if has_started else early.append)(event)
 
-        driver = await Driver.start(self._make_agent, on_event, *self._address)
+        driver = await Driver.start(
+            self._make_agent, on_event, *self._address, plaintext=self._plaintext
+        )
         task = asyncio.current_task()
         assert task is not None
         block = self._block = Interruption(task)

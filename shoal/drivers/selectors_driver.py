@@ -19,6 +19,7 @@ from typing import Any, Generic, TypeVar
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain, is_true
 from memberlist.node import is_ip
+from shoal.drivers.exposure import check_secured
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     ACCEPT_PAUSE,
@@ -107,6 +108,8 @@ class Driver(Generic[_M]):
     Raises:
         OSError: The address can't be bound.
         TypeError: `make` or `on_event` is async.
+        ValueError: The member has no key, `host` is not a loopback address, and `plaintext` is
+            false; see `asyncio_driver.Driver.start`.
     """
 
     def __init__(
@@ -115,6 +118,8 @@ class Driver(Generic[_M]):
         on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
+        *,
+        plaintext: bool = False,
     ) -> None:
         check_plain(make, "make")
         check_plain(on_event, "on_event")
@@ -122,6 +127,7 @@ class Driver(Generic[_M]):
         self.address = local_address(self._tcp)
         try:
             self.machine = make(self.address, time.monotonic())
+            check_secured(self.machine, self.address, plaintext=plaintext)
         except BaseException:
             self._udp.close()
             self._tcp.close()

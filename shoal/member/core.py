@@ -35,6 +35,7 @@ from serfevents import (
     UserEventReceived,
 )
 from shoal.drivers.asyncio_driver import Driver
+from shoal.drivers.exposure import check_exposure
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again, describe_os_error
 from shoal.member.application import Application
 from shoal.member.discovery import Discovery
@@ -95,6 +96,7 @@ class MemberCore(Running):
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: Keys | None = None,
+        plaintext: bool = False,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
@@ -109,6 +111,9 @@ class MemberCore(Running):
         advertised, seeds = read_advertised(advertise), parse_seeds(join)
         self._tags = dict(check_tags(tags or {}))
         self._keys = read_keys(key)
+        remedy = "set key= or, on a private network, plaintext=True"
+        check_exposure(self._bind[0], remedy, has_key=bool(self._keys), plaintext=plaintext)
+        self.plaintext = plaintext
         self._keyring: Keyring | None = None  # of the latest run
         path = read_directory(directory)
         self._directory = None if path is None else self.platform.fixed_path(path)

@@ -72,6 +72,8 @@ class Member(ProcessBound):
             printed by `serf keygen`. All members need the same key. For a rotation, pass several
             in a list, or separated by commas: the member accepts all, and encrypts with the one
             that its peers use, or else with the first.
+        plaintext: Allow a `bind` beyond loopback without `key`. Any host that reaches the port can
+            then join the cluster, and read its traffic.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
@@ -81,7 +83,7 @@ class Member(ProcessBound):
             `leave` waits for its announcement to spread.
 
     Raises:
-        ValueError, TypeError: An argument is invalid.
+        ValueError, TypeError: An argument is invalid, or `bind` needs a key.
     """
 
     if TYPE_CHECKING:
@@ -98,6 +100,7 @@ class Member(ProcessBound):
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: Keys | None = None,
+        plaintext: bool = False,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
@@ -110,6 +113,7 @@ class Member(ProcessBound):
             join=join,
             tags=tags,
             key=key,
+            plaintext=plaintext,
             directory=directory,
             profile=profile,
             limits=limits,

@@ -31,6 +31,7 @@ class Driven(Protocol):
     """What a platform uses of a `MemberCore`."""
 
     name: str
+    plaintext: bool
 
     @property
     def application(self) -> Application: ...
@@ -60,7 +61,8 @@ class Platform:
         at: Address,
     ) -> Driver[Any]:
         """Bind the gossip port, and run the state machine that `make` creates."""
-        return await member.application.driver_class.start(make, on_output, *at)
+        driver_class = member.application.driver_class
+        return await driver_class.start(make, on_output, *at, plaintext=member.plaintext)
 
     async def resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Return the seeds' IP addresses, and an error message for each unresolved seed."""

@@ -41,7 +41,8 @@ class EmbeddedNode(NodeApplication):
 
     def __init__(self, name: str, **arguments: Any) -> None:
         self.name = name
-        self.core = NodeCore(name, application=self, **arguments)
+        # Like their originals, the compatible servers listen on any address without a key.
+        self.core = NodeCore(name, application=self, plaintext=True, **arguments)
 
     async def __aenter__(self) -> Self:
         await self.core.start()

@@ -46,7 +46,7 @@ class Running:
 
     async def _drive(self, make: Callable[[Address, float], SerfAgent], at: Address) -> None:
         """Bind UDP and TCP sockets to `at`, and start the `SerfAgent` that `make` creates."""
-        self._driver = await Driver.start(make, self._on_output, *at)
+        self._driver = await Driver.start(make, self._on_output, *at, plaintext=True)  # as Serf
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call a `SerfAgent` method through the `Driver`, which adds the time as an argument."""

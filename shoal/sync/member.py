@@ -309,6 +309,8 @@ class Member(MemberMethods[member.Member]):
             printed by `serf keygen`. All members need the same key. For a rotation, pass several
             in a list, or separated by commas: the member accepts all, and encrypts with the one
             that its peers use, or else with the first.
+        plaintext: Allow a `bind` beyond loopback without `key`. Any host that reaches the port can
+            then join the cluster, and read its traffic.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
@@ -318,7 +320,7 @@ class Member(MemberMethods[member.Member]):
             `leave` waits for its announcement to spread.
 
     Raises:
-        ValueError, TypeError: An argument is invalid.
+        ValueError, TypeError: An argument is invalid, or `bind` needs a key.
     """
 
     def __init__(
@@ -330,6 +332,7 @@ class Member(MemberMethods[member.Member]):
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: Keys | None = None,
+        plaintext: bool = False,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
@@ -342,6 +345,7 @@ class Member(MemberMethods[member.Member]):
                 join=join,
                 tags=tags,
                 key=key,
+                plaintext=plaintext,
                 directory=directory,
                 profile=profile,
                 limits=limits,

@@ -57,6 +57,8 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
         key: The cluster's gossip encryption key; see `Member`. Unless `tls` is given, the key also
             encrypts and authenticates the connections to the store.
+        plaintext: Allow a `bind` beyond loopback without `key`. Any host that reaches the ports can
+            then join the cluster and, without `tls`, read and change the store.
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
@@ -88,6 +90,7 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
         key: Keys | None = None,
+        plaintext: bool = False,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,

@@ -81,6 +81,7 @@ async def open_node(options: argparse.Namespace) -> AsyncIterator[Store]:
         join=options.join.split(","),
         expect=options.expect,
         timeout=5.0,
+        plaintext=True,
     )
     async with node:
         yield NodeStore(node)

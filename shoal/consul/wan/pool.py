@@ -70,6 +70,7 @@ class WanPool:
             join=[self._seed(address) for address in seeds],
             tags=self._tags,
             key=settings.encrypt or None,
+            plaintext=True,  # as in Consul
             profile=gossip_profile(settings, "wan"),
             application=self._keys,
         )

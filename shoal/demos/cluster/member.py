@@ -77,7 +77,8 @@ class Member:
         Raises:
             OSError: The address can't be bound.
         """
-        self._driver = await Driver.start(self._make, self._on_event, *self.address)
+        # The command has checked that the address needs no key, or has one.
+        self._driver = await Driver.start(self._make, self._on_event, *self.address, plaintext=True)
         self.address = self._driver.address
         self._left.clear()
         self.fate = "running"

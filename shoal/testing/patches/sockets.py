@@ -20,6 +20,7 @@ from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
 from shoal import platforms, timeouts
+from shoal.drivers import exposure
 from shoal.drivers.tcp_transport import listener
 from shoal.testing.errors import refuse
 from shoal.testing.patches.state import Running, replacing
@@ -575,6 +576,7 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (select, "poll", lambda: _Poll(0.001)),
     (select, "epoll", lambda *_, **__: _Poll(1.0)),
     (select, "kqueue", _Kqueue),
+    (exposure, "is_exposed", lambda _: False),  # A simulated host needs no key.
     (platforms, "ignore_icmp_errors", lambda _: None),
     (_SELECT_HOLDER, "_select", _select),
     (getattr(selectors, "PollSelector", None), "_selector_cls", lambda: _Poll(0.001)),

@@ -168,7 +168,7 @@ def test_the_lock_error_distinguishes_this_process_from_others(
 
 def test_an_unknown_host_is_not_reported_as_a_port_error(tmp_path: Path) -> None:
     with pytest.raises(shoal.CannotStart, match="set bind= to another address"):
-        shoal.sync.Node("n1", **usual(tmp_path, bind="192.0.2.1:0")).start()
+        shoal.sync.Node("n1", **usual(tmp_path, bind="192.0.2.1:0", plaintext=True)).start()
 
 
 @pytest.mark.slow

@@ -113,7 +113,12 @@ def test_an_unencrypted_store_on_a_network_logs_a_warning(
 ) -> None:
     async def story() -> None:
         for name, key in {"open": None, "closed": KEY}.items():
-            options = {"bind": "0.0.0.0:0", "advertise": "127.0.0.1", "key": key}
+            options = {
+                "bind": "0.0.0.0:0",
+                "advertise": "127.0.0.1",
+                "key": key,
+                "plaintext": not key,
+            }
             async with node(name, tmp_path, **options):
                 pass
         async with node("here", tmp_path):

@@ -10,19 +10,23 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, asynccontextmanager, suppress
 from textwrap import indent
 from types import SimpleNamespace
+from unittest import mock
 
 import httpx
 import pytest
-from websockets import InvalidStatus
+from websockets import ConnectionClosed
+from websockets.asyncio.server import serve
 from websockets.sync.client import connect
 
-from examples.fastapi_raft import make_app
+from examples.fastapi_raft import Peers, make_app
+from memberlist import Keyring
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 PROGRAM = ROOT / "examples/fastapi_raft.py"
+KEY = b"k" * 32
 
 
 class Servers(ExitStack):
@@ -33,7 +37,7 @@ class Servers(ExitStack):
         self.http = self.enter_context(httpx.Client(trust_env=False, timeout=30))
 
     def start(self, *names, program=PROGRAM):
-        options = {"SECRET": "s", "EXPECT": str(len(self.addresses)), "PYTHONPATH": str(ROOT)}
+        options = {"SECRET": KEY.hex(), "EXPECT": str(len(self.addresses)), "PYTHONPATH": str(ROOT)}
         for name in names:
             command = [sys.executable, program, name, name, *map("=".join, self.addresses.items())]
             process = subprocess.Popen(command, cwd=self.folder, env=os.environ | options)
@@ -53,11 +57,10 @@ def test_a_leader_with_an_open_stream_hands_over_and_a_lost_disk_is_replaced(tmp
     with Servers(tmp_path, "abc") as servers:
         servers.start(*"abc")
         *_, follower, leader = sorted("abc", key=lambda name: servers.has(name, "leads"))
-        with (
-            pytest.raises(InvalidStatus, match="403"),
-            connect(f"ws://{servers.addresses[leader]}/raft", proxy=None),
-        ):
-            pass
+        with connect(f"ws://{servers.addresses[leader]}/raft", proxy=None) as stranger:
+            stranger.send(Keyring([b"x" * 32]).seal(b"m", stranger.recv() + bytes(8), bytes(12)))
+            with pytest.raises(ConnectionClosed):
+                stranger.recv(5)
         with servers.http.stream("GET", servers.url(leader)) as stream:
             next(lines := stream.iter_lines())
             assert servers.http.post(servers.url(follower)).json() == 1
@@ -91,6 +94,40 @@ def test_a_clean_stop_releases_the_holds(tmp_path, capfd, stop):
     assert "lost the" not in log
     assert "has not acknowledged" not in log
     assert "Traceback" not in log
+
+
+def test_frames_hide_the_data_and_are_valid_only_once():
+    challenge, received = b"c" * 16, []
+
+    async def record():
+        async def listen(socket):
+            await socket.send(challenge)
+            wire.set_result((str(socket.request.headers), await socket.recv()))
+
+        wire = asyncio.Future()
+        async with serve(listen, "127.0.0.1", port := free_port()):
+            sender = Peers({"b": f"127.0.0.1:{port}"}, Keyring([KEY]))
+            sender.send("b", b"customer")
+            dialing = asyncio.create_task(sender.dial("b"))
+            await wire
+            dialing.cancel()
+        return wire.result()
+
+    def play(*frames):
+        peers, socket = Peers({}, Keyring([KEY])), mock.AsyncMock()
+        peers.server = SimpleNamespace(receive=received.append)
+        socket.receive.side_effect = [*({"bytes": frame} for frame in frames), {}]
+        asyncio.run(peers.accept(socket))
+
+    headers, frame = asyncio.run(record())
+    assert KEY.hex() not in headers
+    assert b"customer" not in frame
+
+    play(frame)  # with another challenge
+    assert received == []
+    with mock.patch("os.urandom", return_value=challenge):
+        play(frame, frame)
+    assert received == [b"customer"]
 
 
 def test_a_fifth_concurrent_lock_request_is_refused_without_waiting():

@@ -10,6 +10,9 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from examples.registry import messages
+from examples.registry.udp import PURPOSE
+from memberlist import Keyring
 from shoal.disk import LogDirectory
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_place
@@ -20,6 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 GUIDE = "how-to/discover-services.md"
 MAIN = ["-m", "examples.registry"]
 TIMEOUT = 120
+KEY = "5e" * 32
 
 
 @pytest.fixture
@@ -28,11 +32,11 @@ def start(tmp_path):
     environment = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": str(tmp_path)}
     with ExitStack() as stack:
 
-        def start(*args, output=None):
+        def start(*args, output=None, key=""):
             process = subprocess.Popen(
                 [sys.executable, *args],
                 cwd=tmp_path,
-                env=environment,
+                env=environment | {"KEY": key},
                 text=True,
                 stdout=stack.enter_context(output.open("a")) if output else subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -104,6 +108,8 @@ def test_a_signal_leaves_no_process_behind(start, tmp_path, name, created):
         ("agent FREE --servers TAKEN,TAKEN,FREE", "must be three different addresses"),
         ("server FREE data --registry a,b", "a registry's name must consist of"),
         (f"server FREE data --registry {'a' * 65}", "at most 64 characters"),
+        ("agent 192.0.2.1:7011", "beyond loopback: set KEY"),
+        ("lookup web --servers 192.0.2.1:7001", "beyond loopback: set KEY"),
         ("lookup a/b", "service"),
         ("lookup web", "no server answers"),
     ],
@@ -123,6 +129,26 @@ def test_a_mistake_is_explained(start, tmp_path, command, message):
     assert not (tmp_path / "data").exists()
 
 
+def test_a_key_hides_each_datagram_and_excludes_a_sender_without_it(start):
+    keyring = Keyring([bytes.fromhex(KEY)])
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        server.settimeout(TIMEOUT)
+        servers = "{}:{}".format(*server.getsockname())
+        client = start(*MAIN, "lookup", "payroll", "--servers", servers, key=KEY)
+        data, source = server.recvfrom(65536)
+        request = messages.decode(keyring.open(data, PURPOSE))
+        forged, real = (messages.Listing([], 0, index, id=request.id) for index in (1, 2))
+        server.sendto(messages.encode(forged), source)
+        assert server.recv(65536) != data  # It retries, with another nonce.
+        assert client.poll() is None
+        server.sendto(keyring.seal(messages.encode(real), PURPOSE, bytes(12)), source)
+
+    assert finish(client)[::2] == (0, "")
+    assert b"payroll" not in data
+    assert request.service == "payroll"
+
+
 def test_running_the_folder_names_the_right_command(start):
     assert "python -m examples.registry" in finish(start(ROOT / "examples" / "registry"))[2]
 
@@ -136,7 +162,7 @@ def test_the_guides_commands_and_health_check(start, tmp_path):
 
     def run(line, output=log):
         seeds = ",".join(list(places.values())[: 3 if "lookup" in line else 1])
-        return start(*moved(line).split()[1:], "--servers", seeds, output=output)
+        return start(*moved(line).split()[1:], "--servers", seeds, output=output, key=KEY)
 
     def await_listing(*addresses):
         def last():
@@ -162,7 +188,7 @@ def test_the_guides_commands_and_health_check(start, tmp_path):
         run(line)
     with socket.create_server(("127.0.0.1", 0)) as service:
         port = str(service.getsockname()[1])
-        checked = start("-c", moved(blocks(GUIDE, "python")[0].replace("8000", port)))
+        checked = start("-c", moved(blocks(GUIDE, "python")[0].replace("8000", port)), key=KEY)
         await_listing("web2:80", f"127.0.0.1:{port}")
     await_listing("web2:80")
     checked.terminate()
