@@ -403,7 +403,7 @@ class ReplicatedStateMachine(NoShallowCopy):
                     return None
                 if type(output) is SendMessage:
                     if (origin := self._origin) is not None:
-                        output.message.origin = origin.value or origin.stamp
+                        output.message.origin = origin.value or origin.stamp_of(output.message)
                 elif type(output) is EntriesCommitted:
                     self._log_tasks.apply(output.entries, self.now)
                 elif type(output) is Persist:

@@ -17,7 +17,7 @@ from attrs import evolve
 
 from raft.entries import Entries
 from raft.errors import ProposalDropped
-from raft.messages import AppendEntries, Heartbeat, Message
+from raft.messages import AppendEntries, Heartbeat, Message, RequestPreVoteResponse
 from raft.outputs import Role
 from raft.raft import Raft
 from raft.sessions.outcomes import SessionExpired, SessionRegistered
@@ -91,6 +91,13 @@ class Origin:
         and would then reject the follower's responses as those of another cluster.
         """
         return self.value if self._raft.role is Role.FOLLOWER else self._logged
+
+    def stamp_of(self, message: Message) -> int:
+        """Return the origin that `message` carries.
+
+        A pre-candidate stays one when it grants a pre-vote, but does so as a follower would.
+        """
+        return self.value if type(message) is RequestPreVoteResponse else self.stamp
 
     def is_restoring(self, applied: int) -> bool:
         """Return whether a snapshot file, which may hold an origin, has yet to be restored."""

@@ -347,6 +347,37 @@ def test_an_uncommitted_origin_may_be_replaced_but_not_continued(message, is_for
     assert bool(server.raft.stats.rejected.get("another cluster")) == is_foreign
 
 
+def test_a_first_leader_whose_origin_was_replaced_helps_to_elect_a_later_one():
+    servers = {
+        name: InlineStateMachine(Ledger(), name, rng=Random(name), now=0.0, initial=list("abc"))
+        for name in "abc"
+    }
+    network, now = deque(), 0.0
+
+    def run(names, until):
+        nonlocal now
+        for _ in range(2000):
+            now += 0.01
+            for to, data in [network.popleft() for _ in range(len(network))]:
+                if to in names:
+                    servers[to].receive(data, now)
+            for name in names:
+                servers[name].pump(now, lambda *message: network.append(message))
+            if until():
+                return True
+        return False
+
+    run("abc", lambda: True)
+    servers["a"].campaign(now)
+    assert run("abc", lambda: servers["a"].raft.leader == "a")
+    network.clear()
+    assert run("bc", lambda: servers["b"].control.origin and servers["c"].control.origin)
+    run("a", lambda: False)
+    run("b", lambda: False)
+
+    assert run("ab", lambda: servers["a"].raft.leader == "b")
+
+
 @pytest.mark.parametrize("message", [Heartbeat("b", "a", 3, 1), TimeoutNow("b", "a", 3)])
 def test_the_codec_carries_the_origin(message):
     message.cluster_id, message.origin = "id", 1 << 52
