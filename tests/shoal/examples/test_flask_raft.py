@@ -320,7 +320,7 @@ def test_a_founder_that_starts_late_joins_the_data_of_release_1_6(tmp_path):
 
     async def main():
         async with AsyncExitStack() as stack:
-            for name in "ac":
+            for name in "abc":  # Only c is new, and its store is used.
                 service = serve(name, str(tmp_path / name), servers, "s")
                 store = await stack.enter_async_context(service)
             return await asyncio.wait_for(store.increment("count"), 30)
