@@ -16,6 +16,7 @@ from raft.statemachine import (
     Applier,
     Extended,
     InlineStateMachine,
+    MemoryStorage,
     ReplicatedStateMachine,
     Restore,
     Settings,
@@ -348,8 +349,11 @@ def test_an_uncommitted_origin_may_be_replaced_but_not_continued(message, is_for
 
 
 def test_a_first_leader_whose_origin_was_replaced_helps_to_elect_a_later_one():
+    options = {"now": 0.0, "initial": list("abc")}
     servers = {
-        name: InlineStateMachine(Ledger(), name, rng=Random(name), now=0.0, initial=list("abc"))
+        name: InlineStateMachine(
+            Ledger(), name, rng=Random(name), storage=MemoryStorage(), **options
+        )
         for name in "abc"
     }
     network, now = deque(), 0.0
