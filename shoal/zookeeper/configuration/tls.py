@@ -94,9 +94,12 @@ def read_client_tls(values: Values) -> ClientTls:
     if client_auth and client_auth not in _CLIENT_AUTH:
         raise ConfigurationError(f"ssl.clientAuth must be need, want or none, not {client_auth!r}")
     if trusted is None:
-        if client_auth == "need":
-            raise ConfigurationError("ssl.clientAuth=need requires ssl.trustStore.location")
-        if client_auth != "none":
+        if client_auth in {"", "need"}:
+            raise ConfigurationError(
+                "secureClientPort needs ssl.trustStore.location to verify clients; to accept "
+                "clients without a certificate, set ssl.clientAuth=none"
+            )
+        if client_auth == "want":
             values.warnings.append(
                 "ssl.trustStore.location is not set, so the server does not request client "
                 "certificates"

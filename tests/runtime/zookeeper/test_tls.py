@@ -180,3 +180,14 @@ def test_subjects_are_spelled_as_java_spells_them(tmp_path):
     command = [java, tmp_path / "Names.java", *(name.public_bytes().hex() for name in names)]
     printed = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     assert [principal(name) for name in names] == printed.splitlines()
+
+
+def test_a_port_without_a_trust_store_must_be_opened_explicitly(files):
+    keys = files.keys | {"ssl.trustStore.location": ""}
+    with (
+        pytest.raises(CannotStart, match=r"set ssl\.clientAuth=none"),
+        shoal.zookeeper.server(**keys),
+    ):
+        pass
+    with shoal.zookeeper.server(**keys, **{"ssl.clientAuth": "none"}):
+        assert files.connects()
