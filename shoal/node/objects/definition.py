@@ -149,8 +149,11 @@ class Method:
         self.result: Decoder[Any] = Decoder(hints["return"])
         self.result_format = crc32(outline(hints["return"]).encode()).to_bytes(4, "big")
         has_offsets = mentions(hints["return"], DateTimeType)
-        is_typed = has_offsets and not mentions(hints["return"], AnyType)
+        has_any = mentions(hints["return"], AnyType)
+        is_typed = has_offsets and not has_any
         self.encode_result: Callable[[Any], bytes] = encode_with_offsets if is_typed else encode
+        # Raises if a value under `Any` would change. Digests use the bytes of `encode_result`.
+        self.encode_checked = _argument_encoder(hints["return"]) if has_any else None
 
     def describe(self, cls: type, versions: tuple[int, int]) -> tuple[Signature, Command | None]:
         """Return what a server publishes about the method."""

@@ -507,13 +507,16 @@ class Instance:
             self.running = None
             current.clear()
             VERSION.reset(token)
+        summary = b""
         try:
             data = method.encode_result(result)
-            decoder = method.result
-            summary = canonical_encoder(decoder)(decoder.decode(data)) if method.writes else b""
+            if method.writes:
+                summary = canonical_encoder(method.result)(method.result.decode(data))
+            if method.encode_checked is not None and len(data) <= limit:
+                data = method.encode_checked(result)
         except Exception as error:  # noqa: BLE001 - the result belongs to the application
             failure = msgspec.EncodeError(f"{method.title} ran, but its result is invalid: {error}")
-            return messages.RAISED + encode_exception(failure, ()), b""
+            return messages.RAISED + encode_exception(failure, ()), summary
         if len(data) > limit:
             text = f"{method.title} ran, but its result has {len(data)} bytes; the limit is {limit}"
             return messages.TOO_LARGE + text.encode(), summary
