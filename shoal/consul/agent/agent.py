@@ -128,7 +128,7 @@ class Agent:
         https_address: The address of the HTTPS listener; ("", 0) if there is no listener.
         dns_address: The address of the DNS listener; ("", 0) if there is no listener.
         wan_port: The port for gossip with other datacenters.
-        tokens: The secrets of the agent's own ACL tokens, by token name: "default", "agent",
+        tokens: The secrets of the agent's own ACL tokens, by token name: "default", "agent", "dns",
             "agent_master", "replication", and "master" for the initial management token.
         replication: The component that copies the primary datacenter's ACL records. None unless the
             agent is a server in a secondary datacenter and ACLs are enabled.

@@ -67,7 +67,7 @@ def autopilot(value: Any) -> Any:
 
 #: Maps each name in `acl.tokens` to the name that Consul used before 1.11.
 TOKEN_NAMES: Final = {
-    **{name: name for name in ("agent", "agent_master", "default", "master", "replication")},
+    **{name: name for name in ("agent", "agent_master", "default", "dns", "master", "replication")},
     "agent_recovery": "agent_master",
     "initial_management": "master",
 }

@@ -100,7 +100,7 @@ class Settings:
         acl_key_list_policy: Whether listing keys needs the `list` permission.
         acl_token_persistence: Whether agent tokens that are set over HTTP survive a restart.
         acl_tokens: The secrets of the agent's ACL tokens, by name. The names are "master", "agent",
-            "default", "replication" and "agent_master".
+            "default", "dns", "replication" and "agent_master".
         http_block_endpoints: The path prefixes for which HTTP requests are rejected.
         http_max_header_bytes: The maximum size in bytes of the request line or of one header.
         allow_write_http_from: The networks whose clients may use HTTP methods other than GET, HEAD

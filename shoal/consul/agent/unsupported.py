@@ -25,7 +25,6 @@ WITHOUT_EFFECT: Final = frozenset(
         "acl.role_ttl",
         "acl.token_ttl",
         "acl.tokens.config_file_service_registration",
-        "acl.tokens.dns",
         "acl.tokens.managed_service_provider",
         "acl_enforce_version_8",
         "acl_ttl",

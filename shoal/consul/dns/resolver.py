@@ -247,10 +247,14 @@ class Resolver:
         version = replica.records_version
         if version != self._version or len(self._found) == _FOUND_MAX:
             self._version, self._found = version, {}
-        key = function, self._agent.tokens.get("default"), repr(args)
+        key = function, self._token, repr(args)
         if key not in self._found:
             self._found[key] = await self._read(datacenter, function, *args, **options)
         return self._found[key]
+
+    @property
+    def _token(self) -> str:
+        return self._agent.tokens.get("dns") or self._agent.tokens.get("default", "")
 
     def _request(self, datacenter: str) -> Request:
         """Return an HTTP `Request` with which a DNS lookup reads the catalog.
@@ -260,4 +264,4 @@ class Resolver:
         options = {"stale": [""]} if self.config.allow_stale else {}
         if datacenter:
             options["dc"] = [datacenter]
-        return Request(method="GET", path="", options=options)
+        return Request(method="GET", path="", options=options).by(self._token)

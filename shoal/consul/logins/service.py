@@ -114,7 +114,7 @@ class LoginService:
             settings = jwt.read_settings(method["Config"])
             keys = await self._keys.keys(settings, token)
             return jwt.identity_of(jwt.verify(token, keys, settings), settings)
-        except (ValueError, RecursionError):
+        except (ValueError, OverflowError, RecursionError):
             raise ConsulError(403, "Permission denied: the bearer token is malformed") from None
         except ConsulError as error:
             if error.status != 500:

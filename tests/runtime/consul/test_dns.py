@@ -6,6 +6,7 @@ import socket
 from contextlib import ExitStack
 from itertools import product
 from typing import Any
+from uuid import UUID
 
 import dns.edns
 import dns.flags
@@ -367,3 +368,23 @@ def test_an_out_of_range_soa_timer_is_clamped() -> None:
     record = Record("consul.", "SOA", 0, ("ns.consul.", "hostmaster.consul.", 1, 2**32, 1, 1, 0))
 
     assert written(Answer(records=(record,))).answer[0][0].refresh == 2**32 - 1
+
+
+@pytest.mark.parametrize("allow_stale", [True, False])
+def test_dns_reads_with_its_own_token(*, allow_stale: bool) -> None:
+    root, own = str(UUID(int=1)), str(UUID(int=2))
+    tokens = {"initial_management": root, "default": root, "dns": own}
+    access = {"acl_enabled": True, "acl_default_policy": "deny", "acl_tokens": tokens}
+    rules = 'node_prefix "" { policy = "read" } service "public" { policy = "read" }'
+    with server(dns_config={"allow_stale": allow_stale}, **access) as consul:
+        ask(consul, "PUT", "/v1/acl/policy", {"Name": "dns", "Rules": rules})
+        ask(consul, "PUT", "/v1/acl/token", {"SecretID": own, "Policies": [{"Name": "dns"}]})
+        for name in "public", "payroll":
+            node = {"Node": "n", "Address": "10.0.0.1", "Service": {"Service": name}}
+            ask(consul, "PUT", "/v1/catalog/register", node)
+            ask(consul, "POST", "/v1/query", {"Name": name, "Service": {"Service": name}})
+        host, port = consul.agent.dns_address
+        for name, kind in product(["public", "payroll"], ["service", "query"]):
+            question = dns.message.make_query(f"{name}.{kind}.consul.", "A")
+            told = dns.query.udp(question, host, port=port, timeout=60)
+            assert bool(told.answer) == (name == "public")

@@ -40,7 +40,6 @@ def validate(text, capsys):
         ("ports { grpc_tls = -1 }", "ports.grpc_tls"),
         ("Peering { enabled = false }", "Peering"),
         ("tls { grpc { use_auto_cert = true } }", "tls.grpc"),
-        ('acl { tokens { DNS = "a" } }', "acl.tokens.DNS"),
         ('dns_config { recursor_strategy = "random" }', "dns_config.recursor_strategy"),
         ("autopilot { min_quorum = 3 }", "autopilot"),
         ('acl_datacenter = "dc2"', "acl_datacenter"),

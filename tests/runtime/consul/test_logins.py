@@ -444,3 +444,12 @@ def test_kubernetes_identifies_the_owner_of_a_token(
         review["status"]["authenticated"] = False
         shown = {"AuthMethod": "k8s", "BearerToken": token()}
         assert refusal(consul, "POST", "/acl/login", shown, "")[0] == 403
+
+
+def test_a_token_with_an_absurd_time_is_refused(consul: Server) -> None:
+    add(consul, "absurd", CONFIG, SERVICE)
+    huge = 10**400
+    for claim in "exp", "nbf", "iat":
+        for value in huge, -huge, float("inf"), float("nan"), [1], {}:
+            shown = {"AuthMethod": "absurd", "BearerToken": token(**{claim: value})}
+            assert refusal(consul, "POST", "/acl/login", shown, "")[0] == 403, (claim, value)

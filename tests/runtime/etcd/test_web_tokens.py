@@ -53,7 +53,12 @@ def test_expiry_and_key_rotation(tmp_path):
     assert tokens.user(token) == tokens.user(key("a").sign(claims)) == "ann"
     with pytest.raises(EtcdError, match="revision of auth store is old"):
         tokens.user(key("a").sign(claims | {"revision": 1}))
-    for invalid in (simple, key("b").sign(claims), key("a").sign({"username": "ann"})):
+    absurd = [
+        key("a").sign(claims | {claim: value})
+        for claim in ("nbf", "iat")
+        for value in (10**400, float("inf"), float("nan"), [1])
+    ]
+    for invalid in (simple, key("b").sign(claims), key("a").sign({"username": "ann"}), *absurd):
         with pytest.raises(EtcdError, match="invalid auth token"):
             tokens.user(invalid)
     now += 61
