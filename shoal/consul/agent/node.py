@@ -85,6 +85,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
             replica = cast("ConsulReplica", machine.store.replica)
             replica.consensus = self.consensus_now
             replica.lease_index = self.lease_index
+            replica.contact = self.contact
             replica.gate = self._gate
             state_machine = machine.store.machine
             replica.is_serving = lambda: not state_machine.problem

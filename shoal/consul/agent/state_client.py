@@ -16,6 +16,8 @@ from random import Random, SystemRandom
 from time import perf_counter
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
+from attrs import evolve
+
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
 from shoal import timeouts
@@ -29,7 +31,7 @@ from shoal.consul.state.acl_gate import NOT_IN_EFFECT
 from shoal.consul.state.calls import Call, encode_call, name_of
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader, watched_by
-from shoal.consul.state.replica import CALL, ConsulReplica, read_answer, split_found
+from shoal.consul.state.replica import CALL, CONTACT, STALE, ConsulReplica, read_answer, split_found
 from shoal.consul.web.reply import Reply
 from shoal.consul.web.request import Reading
 from shoal.consul.web.response_cache import Lookup
@@ -232,11 +234,11 @@ class StateClient:
         replica, mode = self._replica, reading.consistency
         if replica is not None and not replica.admits(call):
             await self._hold(partial(replica.admits, call))
-        if mode == "stale" and replica is not None and reading.max_stale is not None:
-            mode = mode if self._node.contact()[0] <= reading.max_stale * 1000 else "leader"
+        if mode == "stale" and replica is not None and not reading.allows(self._node.contact()[0]):
+            mode = "leader"
         try:
             if replica is None:
-                return _decode(await self._read_remote(encode_call(call), mode), mode, lookup)
+                return await self._read_remote(encode_call(call), reading, lookup)
             if mode == "leader" and self._lease is not None:
                 if not self._lease.is_held():
                     await self._by_lease.join()
@@ -256,14 +258,35 @@ class StateClient:
         contact, knows_leader = self._node.contact() if mode == "stale" else (0, True)
         return Reply(found, mode, contact, knows_leader, version)
 
-    async def _read_remote(self, call: bytes, mode: str) -> bytes:
-        """Send an encoded read to a server, and return the encoded response."""
+    async def _read_remote(self, call: bytes, reading: Reading, lookup: Lookup | None) -> Reply:
+        """Send an encoded read to a server."""
+        mode, answer = reading.consistency, None
+        if mode == "stale":
+            if (reply := await self._read_stale(call, reading, lookup)) is not None:
+                return reply
+            mode = "leader"
         if mode == "leader" and self._lease is not None:
             answer = await self._lease.read_remote(call)
-            if answer is not None:
-                return answer
-        kind = RequestKind.STALE if mode == "stale" else RequestKind.READ
-        return await self._node.requests.read(CALL + call, kind=kind)
+        if answer is None:
+            answer = await self._node.requests.read(CALL + call)
+        return _decode(answer, mode, lookup)
+
+    async def _read_stale(
+        self, call: bytes, reading: Reading, lookup: Lookup | None
+    ) -> Reply | None:
+        """Read any server's replica; return None if it may be older than `max_stale`."""
+        read = partial(self._node.requests.read, kind=RequestKind.STALE)
+        answer = await read(STALE + call)
+        start = len(STALE) + CONTACT.size
+        if not answer.startswith(STALE) or len(answer) < start:  # A server of 1.7 tells no age.
+            return (
+                _decode(await read(CALL + call), "stale", lookup) if reading.allows(inf) else None
+            )
+        contact, knows_leader = CONTACT.unpack_from(answer, len(STALE))
+        if not reading.allows(contact):
+            return None
+        reply = _decode(answer[start:], "stale", lookup)
+        return evolve(reply, last_contact=contact, knows_leader=knows_leader)
 
     async def _confirm_by_quorum(self) -> None:
         """Wait until the local replica has applied all writes that completed before this call."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from inspect import signature
+from struct import Struct
 from typing import Any, Final
 
 import attrs
@@ -52,6 +53,12 @@ CALL: Final = b"\xc1"
 #: The prefix of a lease-based read request and of its response. Only a leader with a valid leader
 #: lease serves such a read. If no call follows the prefix, the read returns the commit index.
 LEASED: Final = CALL + CALL
+
+#: The prefix of a stale read and of its response, in which `CONTACT` follows. A server of 1.7 takes
+#: the request for a malformed `LEASED` one, and responds without this prefix.
+STALE: Final = LEASED + CALL
+#: The milliseconds since the server's last contact with a leader, and whether it knows a leader.
+CONTACT: Final = Struct("!Q?")
 
 #: The first bytes of the response to a successful read: status 200, and an array of four elements.
 _FOUND: Final = b"\x92" + msgpack.packb(200) + b"\x94"
@@ -104,6 +111,7 @@ class ConsulReplica(Replica):
         is_serving: A function that returns False if this server has halted or diverged.
         lease_index: A function that returns the commit index if the server can serve a linearizable
             read locally, and otherwise None.
+        contact: A function that returns the fields of `CONTACT`.
         lookups: The in-memory secondary indexes, which find records by a field's value.
     """
 
@@ -121,6 +129,7 @@ class ConsulReplica(Replica):
         "_restoring",
         "_rights",
         "consensus",
+        "contact",
         "gate",
         "is_serving",
         "lease_index",
@@ -137,6 +146,7 @@ class ConsulReplica(Replica):
         self.consensus: Callable[[], Record] = dict
         self.is_serving: Callable[[], bool] = lambda: True
         self.lease_index: Callable[[], int | None] = lambda: None
+        self.contact: Callable[[], tuple[int, bool]] = lambda: (0, True)
         self._records_version = self._coordinates_version = 0
         self._responses: cache.VersionedCache[bytes] = cache.VersionedCache()
         # The changes of a large deletion that `_follow` has not seen, and the end of sessions that
@@ -329,6 +339,9 @@ class ConsulReplica(Replica):
             return super().query(data)
         if not data.startswith(LEASED):
             return Done((yield from self._respond(data[len(CALL) :])))
+        if data.startswith(STALE):
+            head = STALE + CONTACT.pack(*self.contact())
+            return Done(head + (yield from self._respond(data[len(STALE) :])))
         if (index := self.lease_index()) is None:
             return Done(b"")
         call = data[len(LEASED) :]

@@ -42,7 +42,7 @@ class Reading:
             is higher, or until about `wait` seconds have passed. An index that decreases also ends
             the wait. With 0, the read does not wait for a change.
         wait: The time to wait for a change, in seconds, before random jitter is added.
-        max_stale: For a stale read on a server, the maximum time in seconds since the server's last
+        max_stale: For a stale read, the maximum time in seconds since the responding server's last
             contact with the leader; None for no limit. If the last contact is older, the read uses
             the "leader" consistency mode instead.
     """
@@ -51,6 +51,10 @@ class Reading:
     index: int = 0
     wait: float = WAIT
     max_stale: float | None = None
+
+    def allows(self, last_contact: float) -> bool:
+        """Return whether a server may answer, `last_contact` ms after it heard from a leader."""
+        return self.max_stale is None or last_contact <= self.max_stale * 1000
 
 
 #: The read options of a request without query parameters.
@@ -197,8 +201,9 @@ class Request:
         stale, consistent = self.has("stale"), self.has("consistent")
         max_stale = None
         if text := self.get("max_stale"):
-            max_stale = _seconds(text, f'Invalid max_stale value "{text}"')
-            stale = stale or max_stale > 0
+            limit = _seconds(text, f'Invalid max_stale value "{text}"')
+            if limit > 0:
+                stale, max_stale = True, limit
         if stale and consistent:
             refuse(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
         if self.has("cached") and consistent:

@@ -34,7 +34,8 @@ def read(consul: Server, options: str) -> tuple[int, Message]:
 
 
 @pytest.mark.slow
-def test_a_leaderless_server_reports_the_time_since_leader_contact() -> None:
+@pytest.mark.parametrize("through", ["server", "client"])
+def test_a_leaderless_server_reports_the_time_since_leader_contact(through: str) -> None:
     ports = [free_port() for _ in range(2)]
     seeds = tuple(f"127.0.0.1:{port}" for port in ports)
     pair = [
@@ -52,19 +53,22 @@ def test_a_leaderless_server_reports_the_time_since_leader_contact() -> None:
         left = last.enter_context(pair[1])
         request = f"{started.result().url}/v1/kv/a"
         urllib.request.urlopen(urllib.request.Request(request, b"1", method="PUT")).close()
+        if through == "client":
+            role = {"server": False, "bootstrap_expect": 0, "rpc_hold_timeout": 2}
+            left = last.enter_context(server(node_name="client", join=seeds, **role))
         deadline = time.monotonic() + 60
         while read(left, "stale")[0] == 404:  # it gets there a moment later
             assert time.monotonic() < deadline
 
         other.close()
-        while (headers := read(left, "stale")[1])["X-Consul-KnownLeader"] == "true":
+        while (headers := read(left, "stale")[1])["X-Consul-KnownLeader"] != "false":
             assert time.monotonic() < deadline
         # From here on the age of what it says grows.
         while int(headers["X-Consul-LastContact"]) <= 500:
             assert time.monotonic() < deadline
             status, headers = read(left, "stale")
             assert (status, headers["X-Consul-KnownLeader"]) == (200, "false")
-        assert read(left, "max_stale=1h")[0] == 200
+        assert read(left, "max_stale=1h")[0] == read(left, "stale&max_stale=0s")[0] == 200
         assert read(left, "max_stale=100ms")[0] == 500  # too old, and nobody to ask instead
 
 
@@ -78,3 +82,21 @@ def test_a_read_ends_when_the_agent_ends_before_its_leader_answers() -> None:
     read = StateClient(place).read("", Reading(), catalog.nodes, {}, "")
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(asyncio.wait_for(read, 5))
+
+
+@pytest.mark.parametrize("lease", [None, 1], ids=["follower", "leader"])
+@pytest.mark.parametrize(("max_stale", "mode"), [(None, "stale"), (3600, "leader")])
+def test_a_server_that_tells_no_age_serves_only_unbounded_stale_reads(
+    lease: int | None, max_stale: float | None, mode: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def answer(data: bytes, **_: Any) -> Any:
+        return replica.query(data).result
+
+    monkeypatch.setattr("shoal.consul.state.replica.STALE", b"unknown in 1.7")
+    replica = ConsulReplica()
+    replica.lease_index = lambda: lease
+    place: Any = SimpleNamespace(requests=SimpleNamespace(read=answer), replica_here=None)
+    reading = Reading(consistency="stale", max_stale=max_stale)
+    reply = asyncio.run(StateClient(place).read("", reading, catalog.nodes, {}, ""))
+
+    assert (reply.value, reply.consistency) == ([], mode)
