@@ -35,8 +35,13 @@ _STOPPING = ("SIGINT", "SIGTERM")
 _PASSED = ("SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
 
-async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
-    """Run a command and return its exit code; on cancellation, terminate the command first."""
+async def supervise(
+    line: Sequence[str], environment: Mapping[str, str], limit: float = GRACE
+) -> int:
+    """Run a command and return its exit code.
+
+    A cancellation ends the command first, and sends SIGKILL after `limit` seconds at the latest.
+    """
     with _without_pauses() as terminal:
         try:
             process = await asyncio.create_subprocess_exec(
@@ -54,24 +59,27 @@ async def supervise(line: Sequence[str], environment: Mapping[str, str]) -> int:
         try:
             with _signals_passed_on(group):
                 code = await process.wait()
-        finally:
-            await asyncio.shield(asyncio.to_thread(end_group, group))
+            await asyncio.to_thread(end_group, group)
+        except BaseException:  # also while the command's children are ending
+            await asyncio.shield(asyncio.to_thread(end_group, group, grace=min(GRACE, limit)))
+            raise
     return code if code >= 0 else SIGNALLED - code
 
 
-def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
-    """Send SIGTERM to a process group, and SIGKILL if the group remains after `GRACE` seconds.
+def end_group(group: int, reap: Callable[[], object] = lambda: None, grace: float = GRACE) -> None:
+    """Send SIGTERM to a process group, and SIGKILL if the group remains after `grace` seconds.
 
     Args:
         group: The process group ID, which is the PID of the group leader.
         reap: A function that collects the exit status of the group leader. The function is needed
             only if no other code waits for the group leader. Until its exit status is collected, an
             exited leader remains a zombie and keeps the group in existence.
+        grace: The seconds between the two signals.
     """
     if not hasattr(os, "killpg"):  # Windows has no process groups
         kill_group(group)
         return
-    for number, timeout in ((signal.SIGTERM, GRACE), (signal.SIGKILL, _REMOVAL)):
+    for number, timeout in ((signal.SIGTERM, grace), (signal.SIGKILL, _REMOVAL)):
         until = time.monotonic() + timeout
         try:
             os.killpg(group, number)

@@ -110,7 +110,9 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
             taken = store.lock(options.name, ttl=options.ttl, value=value)
             held = await stack.enter_async_context(taken)
         if options.line:
-            return await supervise(options.line, os.environ | {"SHOAL_FENCING": str(held.fencing)})
+            environment = os.environ | {"SHOAL_FENCING": str(held.fencing)}
+            # The command must have ended when a lost lock passes on.
+            return await supervise(options.line, environment, 0.8 * taken.margin)
         print(
             f"locked {options.name!r}, fencing token {held.fencing}; Ctrl-C releases the lock",
             flush=True,

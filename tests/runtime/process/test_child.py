@@ -14,6 +14,7 @@ import pytest
 
 from shoal.process import child_process as child
 from shoal.process.child_process import supervise
+from tests.support.waiting import until as eventually
 
 pytestmark = pytest.mark.real_time
 
@@ -113,3 +114,26 @@ def test_a_command_reads_from_the_parents_terminal() -> None:
         shown += os.read(terminal, 1000)
     assert b"got plaice" in shown
     os.waitpid(pid, 0)
+
+
+@pytest.mark.parametrize("rest", ["wait", "exit"], ids=["running", "only its child is left"])
+def test_a_cancelled_command_is_killed_within_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rest: str
+) -> None:
+    monkeypatch.setattr(child, "GRACE", 30)
+    note = tmp_path / "pids"
+
+    async def story() -> None:
+        line = [*SHELL, f'trap "" TERM; sleep 60 & echo $$ $! > {note}; {rest}']
+        task = asyncio.create_task(supervise(line, os.environ, 0.1))
+        leader, worker = map(int, (await asyncio.to_thread(written, note)).split())
+        if rest == "exit":
+            await eventually(lambda: not is_alive(leader))
+            await asyncio.sleep(0.1)
+        assert is_alive(worker)
+        task.cancel()
+        await asyncio.wait([task], timeout=10)
+        assert task.cancelled()
+        assert not is_alive(worker)
+
+    asyncio.run(story())
