@@ -111,8 +111,8 @@ async def lock(store: Client, options: argparse.Namespace) -> int:
             held = await stack.enter_async_context(taken)
         if options.line:
             environment = os.environ | {"SHOAL_FENCING": str(held.fencing)}
-            # The command must have ended when a lost lock passes on.
-            return await supervise(options.line, environment, 0.8 * taken.margin)
+            # A lost lock passes on after a quarter of its TTL.
+            return await supervise(options.line, environment, options.ttl / 5)
         print(
             f"locked {options.name!r}, fencing token {held.fencing}; Ctrl-C releases the lock",
             flush=True,

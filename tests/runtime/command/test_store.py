@@ -15,10 +15,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO
+from unittest.mock import AsyncMock
 
 import pytest
 
 from shoal.command.main import main
+from shoal.coordination.lease import MARGIN
 from tests.support.ports import free_place
 from tests.support.serve import ENVIRONMENT, SHOAL, TIMEOUT, Process, serve
 
@@ -251,6 +253,16 @@ def test_a_command_runs_while_the_lock_is_held(
 
     assert 0 < numbers[0] < numbers[1]
     assert main(["kv", "lock", "job", *at, "no-such-command"]) == 127
+
+
+def test_a_command_must_end_before_a_lost_lock_passes_on(
+    at: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    supervise = AsyncMock(return_value=0)
+    monkeypatch.setattr("shoal.command.kv.actions.supervise", supervise)
+
+    assert main(["kv", "lock", "job", "--ttl=8", *at, "true"]) == 0
+    assert 0 < supervise.call_args.args[2] < MARGIN * 8
 
 
 def test_a_waiter_reports_its_wait_and_gets_the_lock_when_the_holder_ends(
