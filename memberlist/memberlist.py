@@ -115,8 +115,8 @@ class Memberlist:
         config: The settings; the default equals `Config.lan()`.
         rng: The only source of randomness in the protocol: `Random()` in production, a seeded
             generator in tests. The member takes one number from `rng`, and seeds a private
-            generator with that number and the member's name. Two members therefore make different
-            random choices even if their `rng` arguments have the same seed.
+            generator with that number, the member's name and `now`. Two members, or two starts of
+            one, therefore make different random choices even if `rng` has the same seed.
         now: The current time.
         meta: The application's metadata, at most `config.meta_size_max` bytes.
         incarnation: The highest incarnation that this member used before a restart, if known. The
@@ -195,7 +195,8 @@ class Memberlist:
         self._packets = packets = _packet_codec(config, keyring, entropy)
         self._news = Dissemination(self._core, self._table, packets, self._transport)
         self._check_meta(meta)
-        stream.seed(f"{rng.getrandbits(64):x} {name}")
+        # A restart may repeat the seed, but must not repeat the IDs of its requests.
+        stream.seed(f"{rng.getrandbits(64):x} {name}" + (f" {float(now)}" if now else ""))
         self._wire(packets, keyring, entropy, user_state, accept, accept_merge, stream_ping)
         self._over = False
         self._leave_timer: Timer | None = None

@@ -119,8 +119,8 @@ class SerfEvents:
             None if members are addressed by name; every address is then `(name, 0)`.
         config: The member's configuration.
         rng: The only source of randomness: `Random()` in production, a seeded generator in tests.
-            The member seeds a private generator from its name and one number from `rng`. Members
-            whose `rng` has the same seed therefore still make different random choices.
+            The member seeds a private generator from its name, `now` and one number from `rng`. Two
+            members, or two starts of one, therefore differ even if `rng` has the same seed.
         now: The current time.
         tags: This member's tags. The `meta` property holds the encoded tags; pass that value to
             memberlist as the metadata.
@@ -168,7 +168,9 @@ class SerfEvents:
             raise ValueError(f"versions must be six bytes, not {versions!r}")
         named = (name, 0)
         self._address = named if address is None or address == named else check_address(address)
-        self._core = Core(name, config, own_stream(rng, name), now, recovered)
+        # A restart may repeat the seed, but must not repeat the IDs of its queries.
+        stream = own_stream(rng, f"{name} {float(now)}" if now else name)
+        self._core = Core(name, config, stream, now, recovered)
         self._wire(keys, forget_after, recovered)
         self._recent = RecentPayloads(config.recent_payloads_max)
         self._stopped = self._shut_down = False
