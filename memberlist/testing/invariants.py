@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Final
 
 from memberlist.errors import reduce_error
@@ -25,6 +26,7 @@ from memberlist.outputs import (
     MemberRefuted,
     MemberSuspected,
     MemberUpdated,
+    Output,
     SendDatagram,
     SuspicionConfirmed,
 )
@@ -67,6 +69,11 @@ class InvariantBroken(AssertionError):
     __reduce__ = reduce_error
 
 
+@cache
+def _is_bounded(kind: type) -> bool:
+    return kind is not KeyChanged and issubclass(kind, Output)
+
+
 class Invariants:
     """The invariant checker of one simulation run.
 
@@ -78,7 +85,7 @@ class Invariants:
     | `resurrection` | a member marked dead, left or suspect needs a newer incarnation to be alive |
     | `datagram-size` | no packet exceeds the configured size |
     | `mutation` | outputs that `poll` has returned, and shared member records, never change |
-    | `bounded` | outputs per input are limited; no member list has more members than ever existed |
+    | `bounded` | `Memberlist`'s outputs per input are limited; it lists only members that existed |
     | `busy` | after an input, no deadline is in the past; no timer stays due forever |
 
     When a member forgets a peer, the checker discards the incarnation that the member last reported
@@ -134,7 +141,9 @@ class Invariants:
         Raises:
             InvariantBroken: The output breaks a rule.
         """
-        self._outputs += type(output) is not KeyChanged  # those are bounded by the state's size
+        # Only `Memberlist`'s outputs count. One state exchange can bring a wrapper any number of
+        # its own events, and a `KeyChanged` for each key.
+        self._outputs += _is_bounded(type(output))
         if type(output) is SendDatagram:
             if len(output.data) > self._datagram_size:
                 raise InvariantBroken(
