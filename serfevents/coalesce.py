@@ -81,7 +81,8 @@ class MemberChanges:
     def __init__(self) -> None:
         self._gathered: dict[str, tuple[Change, Member]] = {}
         # The last reported change of each member. An entry is removed when the member is reaped.
-        self._reported: dict[str, tuple[Change, Member]] = {}
+        # The record is None if it has changed since without an event.
+        self._reported: dict[str, tuple[Change, Member | None]] = {}
 
     def __len__(self) -> int:
         return len(self._gathered)
@@ -91,6 +92,13 @@ class MemberChanges:
         if change is Change.UPDATE and member.name in self._gathered:
             change = self._gathered[member.name][0]
         self._gathered[member.name] = change, member
+
+    def outdate(self, member: Member) -> None:
+        """Note a change that has no event of its own, so that undoing it is not dropped."""
+        if (name := member.name) in self._gathered:
+            self._gathered[name] = self._gathered[name][0], member
+        if name in self._reported:
+            self._reported[name] = self._reported[name][0], None
 
     def flush(self) -> list[MembersChanged]:
         """Return the events to report, one for each kind of change, and clear the buffer."""

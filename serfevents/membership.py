@@ -14,6 +14,7 @@ Deviations from Serf:
   were seen at that Lamport time.
 - If a member is pruned (`force_leave` with `prune`) while its status is leaving, a timer removes
   the member after a delay. Serf implements that delay by sleeping with its lock held.
+- If a leaving member becomes alive again, an update is reported. Serf reports nothing.
 - If a peer's push/pull state has a later Lamport time for this member than this member's latest
   intent has, this member broadcasts a new join intent, unless it is leaving.
 
@@ -164,6 +165,12 @@ class Membership:
         core.timers.cancel(entry.prune_timer)
         entry.prune_timer = None
 
+    def _stays(self, entry: Entry) -> None:
+        """Mark a leaving member as alive, and report that, because no leave will follow."""
+        self._returned(entry)
+        self._core.stats.member_update += 1
+        self._changed(Change.UPDATE, entry.member)
+
     def updated(self, name: str, address: Address, meta: bytes, versions: bytes) -> None:
         """Handle a change of a member's metadata, address or versions."""
         entry = self._table.get(name)
@@ -258,9 +265,7 @@ class Membership:
         else:
             entry.status_ltime, entry.evidence = intent.ltime, evidence
         if entry.status is LEAVING and not self._is_self(entry):
-            self._table.set_status(entry, ALIVE)
-            self._core.timers.cancel(entry.prune_timer)
-            entry.prune_timer = None
+            self._stays(entry)
         return True
 
     def _apply_leave(self, intent: LeaveIntent) -> bool:
@@ -285,6 +290,7 @@ class Membership:
         entry.status_ltime, entry.evidence = intent.ltime, LEAVE
         if entry.status is ALIVE:
             self._table.set_status(entry, LEAVING)
+            self._changes.outdate(entry.member)
         elif entry.status is FAILED:
             self._depart(entry)
         if intent.prune and not self._is_self(entry):
@@ -366,6 +372,8 @@ class Membership:
             self._returned(own)
             self._core.remember(Alive(own.member.name, own.member.address))
             self._changed(Change.JOIN, own.member)
+        elif own.status is LEAVING:
+            self._stays(own)
         else:
             self._returned(own)
         self.announce()

@@ -170,7 +170,11 @@ class Remember:
 
 
 class Change(Enum):
-    """A kind of membership change, named as in Serf's event handlers."""
+    """A kind of membership change, named as in Serf's event handlers.
+
+    `UPDATE` reports new tags, a new address or new versions, or that a member which was leaving is
+    alive again.
+    """
 
     JOIN = "member-join"
     LEAVE = "member-leave"

@@ -49,7 +49,7 @@ WORDS = {
     Change.JOIN: "has joined",
     Change.LEAVE: "has left",
     Change.FAILED: "has failed",
-    Change.UPDATE: "has new tags",
+    Change.UPDATE: "was updated",
     Change.REAP: "was removed from the member list",
 }
 

@@ -459,7 +459,7 @@ def test_a_leave_can_be_called_off() -> None:
 
     a.rejoin(1.0)
 
-    assert drain(a) == [Told(join("a", 2))]
+    assert drain(a) == [changed(Change.UPDATE, a.own), Told(join("a", 2))]
     assert status(a, "a") is Status.ALIVE
     assert only(wait(a, 10.0), LeaveMembership) == []
 
