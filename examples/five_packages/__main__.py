@@ -1,0 +1,5 @@
+"""Runs one process; see `--help`."""
+
+from .driver import main
+
+main()
