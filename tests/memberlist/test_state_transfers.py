@@ -177,7 +177,8 @@ def test_a_transfer_ends_when_either_member_leaves(leaver):
     pool.run(8.0)
 
     assert pool.states["new"]._gossip._downloads.offers == {}
-    assert len(pool.cluster.connections) == 0
+    # A retry that the leaver has rejected may still wait for its timeout.
+    assert all(end.peer.number < 0 for end in pool.cluster.connections._ends.values())
     pool.cluster.machine("new").check_invariants()
 
 
