@@ -240,6 +240,24 @@ def test_a_second_restore_is_refused_unless_the_backup_is_advanced(replica, monk
     assert hosts.raft("a").first_index > used
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("streaming", [False, True])
+def test_a_group_keeps_an_index_that_came_from_the_clock(streaming):
+    hosts, index = Hosts(streaming=streaming), 1_800_000_000_000_001
+    backup = hosts.backup("a")
+    hosts.do("a", "create", ABC, generation=2, state=backup, first_index=index)
+    hosts.do("a", "move", "a", "d")
+    hosts.run(3.0)
+    for host in "abcd":
+        hosts.restart(host)
+    hosts.do("d", "submit", b"second")
+
+    assert commands(hosts, "d") == [b"first", b"second"]
+    assert index < hosts.raft("d").last_index < index + 100
+    with pytest.raises(ValueError, match="advance_backup"):
+        hosts.request("a", "create", "g", ABC, generation=3, state=backup, first_index=index)
+
+
 def test_a_restore_that_never_formed_has_used_no_index():
     hosts = Hosts()
     backup = hosts.backup("a")
