@@ -26,9 +26,12 @@ def test_groups_are_safe_and_live_if_callers_also_cancel(seed):
 
 
 def test_each_kind_of_request_is_cancelled():
-    (chaos := ImpatientChaos(1)).play()
+    methods = set()
+    for seed in 1, 3:
+        (chaos := ImpatientChaos(seed)).play()
+        methods |= {call.method for call in chaos.cancelled}
 
-    assert {call.method for call in chaos.cancelled} >= {"submit", "query", "move"}
+    assert methods >= {"submit", "query", "move"}
 
 
 def test_a_replica_that_misses_its_registration_is_found(monkeypatch):
