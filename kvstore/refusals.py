@@ -443,7 +443,7 @@ class Unsupported(Refusal):
             )
         elif reason == UNREADABLE and self.kind.startswith("command "):
             reason = (
-                "it needs a higher feature level, as in"
+                "it is malformed, or needs a higher feature level, as in"
                 f" Store(Config(feature_level={FEATURE_LEVEL})), or a later release"
             )
         return f"{self.kind} is not supported: {reason}"

@@ -194,9 +194,10 @@ def test_a_test_sees_how_each_call_ended(s):
 def test_a_call_may_return_something_other_than_a_request_number():
     steps = [consensus.Call("leader", "propose_many", ([b"a", b"b"],))]
 
-    (asked,) = consensus.play(steps, raft.testing.Cluster(seed=1), heals=False)
+    (asked,) = history = consensus.play(steps, raft.testing.Cluster(seed=1), heals=False)
 
     assert asked.indeterminate
+    assert re.search(r"propose_many\(.*\) was called", history.timeline)
 
 
 @both

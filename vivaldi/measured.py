@@ -34,6 +34,8 @@ _MISSING: Final = frozenset(
      "infinity", "-infinity"]
 )  # fmt: skip
 
+_QUOTED_COMMA: Final = re.compile(r'(?:^|,) *"[^",]*,[0-9]')
+
 # Possible thousands separators, in addition to the comma or point that is not the decimal sign.
 _GROUPING: Final = "' \u00a0\u2009\u202f\u2019"
 
@@ -133,7 +135,11 @@ def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
     """Parse a table of numbers, and return its rows and node names."""
     found: list[tuple[list[_Row], tuple[str, ...]]] = []
     faults: list[ValueError] = []
+    # Where commas separate the cells, a number with a decimal comma needs quotes.
+    has_quotes = any(_QUOTED_COMMA.search(line) for _, line in lines)
     for separator, decimal in product(_separators(lines), ".,"):
+        if separator == decimal and not has_quotes:
+            continue
         try:
             rows, labels = _square(_split(lines, separator), decimal)
         except ValueError as fault:

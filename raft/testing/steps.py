@@ -376,6 +376,7 @@ class Asked:
         answer: The response.
         failure: Why the call ended without a response; None if it has one or is still pending.
         client: The `StartClient` step; None for a `Call` step.
+        is_request: False if the method returned no request number, so that no response can follow.
     """
 
     call: Call
@@ -384,6 +385,7 @@ class Asked:
     answer: Any = None
     failure: CallFailed | None = field(default=None, eq=False, kw_only=True)
     client: StartClient | None = field(default=None, kw_only=True)
+    is_request: bool = field(default=True, eq=False, repr=False, kw_only=True)
 
     @property
     def indeterminate(self) -> bool:
@@ -512,6 +514,8 @@ class Run:
             self._waiting[name, number], self._decoders[name, number] = asked, codec.decode
         elif by_client:
             asked.returned, asked.answer = cluster.now, codec.decode(number)
+        else:
+            asked.is_request = False
         return asked
 
     def _call_for_client(
@@ -638,7 +642,7 @@ def _line(item: Step | Asked | str) -> str:
     elif failure is not None:
         outcome = f"failed ({'indeterminate' if failure.indeterminate else 'no effect'}): {failure}"
     else:
-        outcome = "got no response"
+        outcome = "got no response" if item.is_request else "was called"
     arguments = ", ".join(map(_brief, call.args))[:_WIDTH]
     kind = "client " if item.client else ""
     return f"{call.name}: {kind}{call.method}({arguments}) {outcome}"

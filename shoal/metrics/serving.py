@@ -21,6 +21,9 @@ _REQUEST_MAX: Final = 16_384
 #: The most open connections; beyond that, the oldest is closed. The port shares the peers'
 #: reserve of file descriptors, so that a server with too many clients can still be monitored.
 _OPEN_MAX: Final = 64
+#: The connections accepted in each turn of the loop. A request is open for two or three turns, so
+#: a burst of probes stays below `_OPEN_MAX`.
+_BATCH: Final = 16
 
 _LOGGER: Final = logging.getLogger("shoal.metrics")
 
@@ -99,7 +102,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> List
         writer.close()
 
     factory = streams(answer, _REQUEST_MAX)
-    make = partial(Acceptor, factory=factory, warn=_LOGGER.warning, batch=4, for_peers=True)
+    make = partial(Acceptor, factory=factory, warn=_LOGGER.warning, batch=_BATCH, for_peers=True)
     return await Listeners.open(host, port, make)
 
 

@@ -42,3 +42,8 @@ def test_a_lagging_store_does_not_move_the_resume_point_back():
 def test_a_command_of_a_higher_level_is_refused_with_the_remedy():
     assert "Store(Config(feature_level=4))" in str(kv.Store().apply(kv.Increment("n")).result)
     assert kv.Store(kv.Config(feature_level=4)).apply(kv.Increment("n")).result
+
+
+def test_the_refusal_of_a_truncated_command_says_that_it_may_be_malformed():
+    data = kv.encode_command(kv.Put("key", b"value"))[:-2]
+    assert "it is malformed, or" in str(kv.decode_result(kv.Replica().apply(1, data, 0.0)))

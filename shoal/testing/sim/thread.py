@@ -75,7 +75,8 @@ class SimulatedThread(Generic[_T]):
         context = Context()  # a new thread starts with an empty context
         context.run(HERE.set, HERE.get())
         context.run(CHOSEN.set, CHOSEN.get())
-        self._thread.run = lambda: context.run(self._work)  # type: ignore[method-assign]
+        # Sentry's wrapper of `Thread.start` passes the thread to `run`.
+        self._thread.run = lambda *_: context.run(self._work)  # type: ignore[method-assign]
         self.has_ended, self.is_stopped = asyncio.Event(), False
         self.runs_loop = False
         self._turn, self._back = allocate_lock(), allocate_lock()

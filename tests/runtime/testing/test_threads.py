@@ -17,6 +17,7 @@ import pytest
 import shoal
 import shoal.sync
 from shoal.testing import Cluster
+from shoal.testing.patches import threads
 from shoal.testing.runner.decorator import play
 
 pytestmark = pytest.mark.slow
@@ -258,3 +259,22 @@ def test_python_does_not_wait_for_the_pools_of_a_simulation_when_it_ends() -> No
     run(program)
     assert kept[0]._threads
     assert list(thread._threads_queues) == before
+
+
+def test_a_library_may_pass_the_thread_to_its_run_method(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As Sentry's wrapper of `Thread.start` does."""
+
+    def start(thread: threading.Thread) -> None:
+        found = getattr(thread.run, "__func__", thread.run)
+        vars(thread)["run"] = lambda: found(thread)
+        real_start(thread)
+
+    def program() -> None:
+        worker = threading.Thread(target=print, args=["done"])
+        worker.start()
+        worker.join()
+        time.sleep(60)
+
+    real_start = threads._START
+    monkeypatch.setattr(threads, "_START", start)
+    assert any("done" in line for line in run(program))

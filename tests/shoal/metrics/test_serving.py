@@ -1,7 +1,9 @@
 """The responses of the metrics endpoint when its functions fail or the program is not ready."""
 
 import asyncio
-from contextlib import closing
+import select
+import socket
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -40,3 +42,19 @@ def test_a_recorders_counters_start_at_zero():
     recorder.count("hits")
     _, body = asyncio.run(get("/metrics", lambda: render(recorder.families())))
     assert {"hits 1", "misses 0"} <= set(body.splitlines())
+
+
+def test_a_burst_of_probes_is_answered_within_a_few_turns_of_a_busy_loop():
+    async def main():
+        async with await serve(str, "127.0.0.1", 0, missing=str) as server:
+            with ExitStack() as stack:
+                address = server.sockets[0].getsockname()
+                probes = [stack.enter_context(socket.create_connection(address)) for _ in range(96)]
+                for probe in probes:
+                    probe.sendall(b"GET /ready HTTP/1.1\r\n\r\n")
+                for _ in range(14):
+                    await asyncio.sleep(0)
+                ready, _, _ = select.select(probes, [], [], 0)
+                return [probe.recv(12) for probe in ready]
+
+    assert asyncio.run(main()) == [b"HTTP/1.1 200"] * 96
