@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from random import Random
 from typing import Any, Final
-from warnings import warn
 
 from memberlist.config import META_SIZE_MAX, Config
 from memberlist.node import (
@@ -202,18 +201,16 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
 
 
 def later_time(latest: float, now: float) -> float:
-    """Return the later of two times, and warn if they come from different clocks.
+    """Return the later of two times, and raise ValueError if they come from different clocks.
 
     0 matches any clock, because programs pass it to the constructor.
     """
     if type(now) is not float or not now <= latest:  # also true for nan
         check_time(now)
     if JUMP_MIN <= abs(now - latest) < inf and now and latest:
-        warn(  # The text is constant, so that it is shown once.
-            "`now` differs from the previous call's by decades, so timers fire at once or never:"
-            " pass the same clock, such as `time.monotonic()`, to every call",
-            RuntimeWarning,
-            stacklevel=1,
+        raise ValueError(
+            "`now` differs from the previous call's by decades, so timers would fire at once or"
+            " never: pass the same clock, such as `time.monotonic()`, to every call"
         )
     return max(latest, now)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from math import inf
 from typing import Any, TypeAlias
-from warnings import warn
 
 from raft.entries import Entries
 from raft.errors import Drop, ProposalDropped
@@ -64,17 +63,15 @@ def check_time(now: Time) -> float:
 
 
 def later_time(latest: float, now: Time) -> float:
-    """Return the later of two times, and warn if they come from different clocks.
+    """Return the later of two times, and raise ValueError if they come from different clocks.
 
     0 matches any clock, because programs pass it to the constructor.
     """
     check_time(now)
     if JUMP_MIN <= abs(now - latest) < inf and now and latest:
-        warn(  # The text is constant, so that it is shown once.
-            "`now` differs from the previous call's by decades, so timers fire at once or never:"
-            " pass the same clock, such as `time.monotonic()`, to every call",
-            RuntimeWarning,
-            stacklevel=1,
+        raise ValueError(
+            "`now` differs from the previous call's by decades, so timers would fire at once or"
+            " never: pass the same clock, such as `time.monotonic()`, to every call"
         )
     later: float = max(latest, now)
     return later

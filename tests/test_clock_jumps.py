@@ -1,6 +1,5 @@
-"""Each state machine warns if its calls mix Unix time and monotonic time."""
+"""Each state machine refuses calls that mix Unix time and monotonic time."""
 
-import warnings
 from random import Random
 
 import pytest
@@ -39,31 +38,29 @@ each_machine = pytest.mark.parametrize("make", MACHINES.values(), ids=MACHINES)
 @each_machine
 @pytest.mark.parametrize(("usual", "other"), [(MONOTONIC, UNIX), (UNIX, MONOTONIC)])
 @pytest.mark.parametrize("kind", [float, int])
-def test_a_call_with_another_clock_warns_before_the_time_changes(make, usual, other, kind):
+def test_a_call_with_another_clock_raises_before_the_time_changes(make, usual, other, kind):
     machine = make(usual)
-    with warnings.catch_warnings(action="error"):
-        with pytest.raises(RuntimeWarning, match="pass the same clock"):
-            machine.handle_timeout(kind(other))
-        machine.handle_timeout(usual + 1)
+    with pytest.raises(ValueError, match="pass the same clock"):
+        machine.handle_timeout(kind(other))
+    machine.handle_timeout(usual + 1)
 
 
 @each_machine
 @pytest.mark.parametrize(
     "times", [(0, UNIX, UNIX + 1), (0.0, 0.0, UNIX), (UNIX, 0.0), (MONOTONIC, 20 * YEAR)]
 )
-def test_zero_and_long_pauses_do_not_warn(make, times):
+def test_zero_and_long_pauses_are_accepted(make, times):
     machine = make(times[0])
-    with warnings.catch_warnings(action="error"):
-        for now in times[1:]:
-            machine.handle_timeout(now)
+    for now in times[1:]:
+        machine.handle_timeout(now)
 
 
-def test_discovery_warns_if_its_clock_is_not_the_servers():
+def test_discovery_raises_if_its_clock_is_not_the_servers():
     rng, log = Random(1), MemoryStorage()
     name = server_id("a", log, rng)
     server = InlineStateMachine(Ledger(), name, rng=rng, now=MONOTONIC, storage=log)
     discovery = Discovery(server, expect=3)
     discovery.update([], MONOTONIC)
 
-    with pytest.warns(RuntimeWarning, match="pass the same clock"):
+    with pytest.raises(ValueError, match="pass the same clock"):
         discovery.update([], UNIX)

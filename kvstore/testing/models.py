@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from typing import Any, Generic, Literal, Self, TypeAlias, TypeVar, assert_never
-from warnings import warn
 
 import attrs
 
@@ -228,7 +227,7 @@ class Registers(Model[Any, RegisterInput, Any]):
 
 
 class _LockRequest:
-    """The base class of `Acquire` and `Release`; warns if `key` is passed positionally.
+    """The base class of `Acquire` and `Release`; `key` must be passed by name.
 
     These classes take `(owner, key)`, whereas `kvstore.Lock` takes the key first, so positional
     arguments are easily swapped.
@@ -238,10 +237,9 @@ class _LockRequest:
 
     def __new__(cls, owner: Hashable = None, *key: Hashable, **_: Hashable) -> Self:
         if key:
-            warn(
+            raise TypeError(
                 f"{cls.__name__} takes the owner first, unlike kvstore.Lock: "
-                f"write {cls.__name__}(owner={owner!r}, key={key[0]!r}) if that is what you mean",
-                stacklevel=2,
+                f"write {cls.__name__}(owner={owner!r}, key={key[0]!r}) if that is what you mean"
             )
         return super().__new__(cls)
 

@@ -128,7 +128,8 @@ class SupportsTime(Protocol):
 
     Attributes:
         time_from_version: The version whose activation starts the time at 0; until then, `now` is
-            0. A new cluster may use 1, but an existing one needs a new version.
+            0. A new cluster may use 1, but an existing one needs a new version. None declares that
+            the application needs no time, although it has `expire` or an optional `now`.
     """
 
     time_from_version: int

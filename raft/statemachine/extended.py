@@ -69,7 +69,8 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
     Raises:
         TypeError: An application lacks a required method or has checkpoints, or only one of them
             has `state_digest`.
-        ValueError: The applications support no common version from `from_version` on.
+        ValueError: The applications support no common version from `from_version` on, or the
+            extension declares a change for `from_version` itself.
 
     Attributes:
         base: The base.
@@ -84,8 +85,8 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         self.base, self.extension = base, extension
         self._base, self._extension = parts = _part(base, 1), _part(extension, from_version)
         self.supported_versions = _common_versions(*parts)
-        for message in _version_warnings(*parts):
-            warn(message, RuntimeWarning, stacklevel=2)
+        _check_first_change(self._extension)
+        _warn_of_unused_version(*parts)
         # A `kvstore.Replica` checks the time that the extension passes to it.
         self._note_entry = getattr(base, "_note_entry", None)
         first = min(part.time_from_version for part in parts)
@@ -226,25 +227,29 @@ def _common_versions(base: Caller, extension: Caller) -> tuple[int, int] | None:
     return (lowest, highest) if declared or first > 1 else None
 
 
-def _version_warnings(base: Caller, extension: Caller) -> Iterator[str]:
-    """Yield the mistakes in `supported_versions` that are harmless in some clusters."""
+def _check_first_change(extension: Caller) -> None:
     first = extension.from_version
     for part in _leaves(extension):
         if part.versions and part.versions[0] < part.versions[1] == first:
-            yield (
+            raise ValueError(
                 f"{part.name} declares `supported_versions = {part.versions}`, but starts at"
                 f" version {first}, so a change for that version splits the replicas of a cluster"
                 f" that runs it already: declare {(first, first + 1)} and test `version >="
                 f" {first + 1}`, or declare {(first, first)} if {part.name} has not changed"
             )
+
+
+def _warn_of_unused_version(base: Caller, extension: Caller) -> None:
     if base.versions and extension.versions and base.versions[1] != extension.versions[1]:
         limits = sorted(
             (part.versions[1], part.name) for part in (base, extension) if part.versions
         )
         (low, behind), (high, ahead) = limits
-        yield (
+        warn(
             f"version {high} of {ahead} is never activated, because {behind} shares the cluster's"
-            f" version and supports only up to {low}: raise its `supported_versions` to {high}"
+            f" version and supports only up to {low}: raise its `supported_versions` to {high}",
+            RuntimeWarning,
+            stacklevel=3,
         )
 
 

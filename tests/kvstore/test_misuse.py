@@ -284,9 +284,10 @@ def test_a_history_without_an_output_to_compare_is_rejected(model, history):
     assert Model().checks_output(object())
 
 
-def test_lock_requests_with_swapped_arguments_warn_and_are_rejected():
-    with pytest.warns(UserWarning, match="takes the owner first"):
-        history = [Operation(name, Acquire("job", name), 0, 1, True) for name in ("a", "b")]
+def test_lock_requests_with_swapped_arguments_are_rejected():
+    with pytest.raises(TypeError, match="takes the owner first"):
+        Acquire("job", "a")
+    history = [Operation(name, Acquire("job", key=name), 0, 1, True) for name in ("a", "b")]
     with pytest.raises(ValueError, match="swapped"):
         check(Locks(), history)
     right = [Operation(name, Acquire(owner=name, key="job"), 0, 1, True) for name in ("a", "b")]

@@ -89,14 +89,16 @@ def resolve(application: Any, *, has_versions: bool, has_time: bool) -> dict[str
             if has_time and name in ("apply", "expire"):
                 _check_takes_time(application, name, form, extras)
             if has_versions and extras.default_version and name in _AMBIGUOUS:
-                _warn_of_optional_version(application, name)
+                _check_optional_version(application, name)
     apply = found["apply"]
     if not has_time:
         _check_needs_no_time(application, 2 + len(apply.by_position))
     if has_versions and "version" not in apply.by_position + apply.by_name:
-        _warn(
+        warn(  # Not an error, because `upgrade` may store the version.
             f"{type(application).__name__} sets `supported_versions`, but its `apply` cannot take"
-            " the version: add a parameter `version`"
+            " the version: add a parameter `version`",
+            RuntimeWarning,
+            stacklevel=1,
         )
     return {name: each for name, each in found.items() if each.by_position or each.by_name}
 
@@ -179,28 +181,28 @@ def _check_needs_no_time(application: Any, arguments: int) -> None:
         if not is_passed:
             omission = f"passes `now` to `{name}.apply`"
         elif "now" in list(parameters)[2:]:
-            _warn(
-                f"`{name}.apply` receives the version as `now`: add a parameter `version` before"
-                " it, and set `time_from_version`"
+            raise TypeError(
+                f"`{name}.apply` would receive the version as `now`: add a parameter `version`"
+                " before it, and set `time_from_version`"
             )
     if hasattr(application, "next_deadline") and hasattr(application, "expire"):
         omission = f"calls `{name}.expire`"
-    # Not an error, because an application may call these methods itself.
+    # An application that calls these methods itself says so with `time_from_version = None`.
     if omission and not hasattr(application, "time_from_version"):
-        _warn(
+        raise TypeError(
             f"the server never {omission}: set `time_from_version` to a version that the cluster"
             " has not run (1 in a new cluster), or to None if the application needs no time"
         )
 
 
-def _warn_of_optional_version(application: object, name: str) -> None:
-    if getattr(application, name) != getattr(application, "snapshot", None):  # not an alias
-        _warn(
-            f"`{type(application).__name__}.{name}` receives the cluster's version in its optional"
-            " parameter `version`: remove the default, or rename the parameter if it means"
-            " something else"
-        )
-
-
-def _warn(message: str) -> None:
-    warn(message, RuntimeWarning, stacklevel=1)
+def _check_optional_version(application: object, name: str) -> None:
+    if getattr(application, name) == getattr(application, "snapshot", None):  # an alias
+        return
+    message = (
+        f"`{type(application).__name__}.{name}` would receive the cluster's version in its optional"
+        " parameter `version`: remove the default, or rename the parameter if it means something"
+        " else"
+    )
+    if name != "state_digest":
+        raise TypeError(message)
+    warn(message, RuntimeWarning, stacklevel=1)  # Equal states still have equal digests.

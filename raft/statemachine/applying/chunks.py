@@ -25,8 +25,8 @@ def is_chunked(application: object) -> bool:
             " separate class with `raft.statemachine.Extended`"
         )
         # A base class with only the chunked methods may be an adapter that calls the others.
-        is_delegated = not _definers(application, "snapshot_chunks")
-        if len(hidden) > 1 and (is_delegated or len(_definers(application, "snapshot")) > 1):
+        adapter = _definers(application, "snapshot_chunks")
+        if not adapter or any(_definers(application, name)[-1] >= adapter[0] for name in hidden):
             raise TypeError(message)
         warn(message, RuntimeWarning, stacklevel=1)
     return True

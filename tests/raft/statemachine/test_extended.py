@@ -246,11 +246,9 @@ def versions(low, high):
         (lambda: Extended(Notes(), versions(1, 2)), 2),
     ],
 )
-def test_a_change_for_the_version_that_adds_the_extension_warns(extension, first):
-    with pytest.warns(RuntimeWarning, match=rf"Mine .* declare \({first}, {first + 1}\)") as caught:
-        both = Extended(kv.Replica(), extension(), from_version=first)
-
-    assert (both.supported_versions, caught[0].filename) == ((1, first), __file__)
+def test_a_change_for_the_version_that_adds_the_extension_is_refused(extension, first):
+    with pytest.raises(ValueError, match=rf"Mine .* declare \({first}, {first + 1}\)"):
+        Extended(kv.Replica(), extension(), from_version=first)
 
 
 @pytest.mark.parametrize(

@@ -366,9 +366,9 @@ def test_an_application_that_needs_the_time_must_ask_for_it():
 
 
 @pytest.mark.parametrize("apply", [lambda i, c, now: None, lambda i, c, now=0.0: None])
-def test_now_in_place_of_the_version_gives_a_warning(apply):
+def test_now_in_place_of_the_version_is_refused(apply):
     others = {"snapshot": bytes, "restore": len, "supported_versions": (1, 2)}
-    with pytest.warns(RuntimeWarning, match="receives the version as `now`"):
+    with pytest.raises(TypeError, match="would receive the version as `now`"):
         Applier(SimpleNamespace(apply=apply, **others))
 
 
@@ -380,14 +380,14 @@ def test_now_in_place_of_the_version_gives_a_warning(apply):
         (lambda index, command, version, now=0.0: None, {"supported_versions": (1, 2)}),
     ],
 )
-def test_now_that_always_has_its_default_gives_a_warning(apply, versions):
+def test_now_that_always_has_its_default_is_refused(apply, versions):
     members = {"apply": apply, "snapshot": bytes, "restore": len, **versions}
-    with pytest.warns(RuntimeWarning, match="never passes `now` to `SimpleNamespace.apply`"):
+    with pytest.raises(TypeError, match=r"never passes `now` to `SimpleNamespace\.apply`"):
         Applier(SimpleNamespace(**members))
     assert Applier(SimpleNamespace(**members, time_from_version=None)).time == 0
 
 
-def test_deadlines_without_a_declaration_give_a_warning():
+def test_deadlines_without_a_declaration_are_refused():
     methods = dict.fromkeys(("apply", "snapshot", "restore", "next_deadline", "expire"), print)
-    with pytest.warns(RuntimeWarning, match="never calls `SimpleNamespace.expire`"):
+    with pytest.raises(TypeError, match=r"never calls `SimpleNamespace\.expire`"):
         Applier(SimpleNamespace(**methods))

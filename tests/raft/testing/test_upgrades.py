@@ -29,9 +29,6 @@ GUIDE = Path(__file__).parents[3] / "docs/how-to/simulators.md"
 AMOUNTS = [b"1", b"5000"]
 ROLLOUT = [*map(Redeploy, ["n1", "n2", "n3"])]
 
-# The simulator must find the wrong range without the warning of `Extended`.
-pytestmark = pytest.mark.filterwarnings("ignore:.*supported_versions")
-
 adds_a_field = pytest.mark.filterwarnings("ignore:the application's initial state")
 
 
@@ -125,7 +122,7 @@ FOR_EXTENSION = [*map(for_extension, AMOUNTS)]
 PUT = kv.encode_command(kv.Put("key", b"value", ttl=kv.seconds(3)))
 MISTAKES = {
     "range": (
-        (extended(Total), extended(capped((1, 2), 2)), FOR_EXTENSION),
+        (extended(Total), extended(capped((2, 2), 2)), FOR_EXTENSION),
         "needs a new version.* already supports version 2. Extend `supported_versions` to 3",
     ),
     "digest": ((Jobs, Labels, AMOUNTS), "digest needs a new version"),

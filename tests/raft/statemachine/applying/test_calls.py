@@ -105,11 +105,10 @@ def test_the_forms_of_query(query, expected):
 @pytest.mark.parametrize(
     "query", [lambda query, version=None: version, lambda query, *, version=1: version]
 )
-def test_an_optional_version_warns_and_receives_the_clusters(query):
-    with pytest.warns(RuntimeWarning, match="query` receives the cluster's version"):
-        server = start(application(apply=lambda i, c, v: None, query=query, **VERSIONS))
+def test_an_optional_version_is_refused_beside_supported_versions(query):
+    with pytest.raises(TypeError, match="query` would receive the cluster's version"):
+        start(application(apply=lambda i, c, v: None, query=query, **VERSIONS))
 
-    assert result(server, "query") == 3
     assert result(start(application(query=query)), "query") == query(b"")
 
 
@@ -118,7 +117,7 @@ def test_a_digest_with_an_optional_version_warns_unless_it_is_the_snapshot():
         state_digest = snapshot = WithDefault.state_digest
 
     Applier(Aliased())
-    with pytest.warns(RuntimeWarning, match="`WithDefault.state_digest` receives"):
+    with pytest.warns(RuntimeWarning, match="`WithDefault.state_digest` would receive"):
         Applier(WithDefault())
 
 

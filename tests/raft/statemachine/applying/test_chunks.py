@@ -44,13 +44,15 @@ def test_overrides_that_the_server_would_never_call_are_refused():
             Applier(derived(base, "snapshot", "restore", **more))
 
 
-@pytest.mark.parametrize(
-    ("base", "methods"),
-    [(kv.Replica, ["snapshot"]), (kv.Replica, ["restore"]), (Lines, ["snapshot", "restore"])],
-)
-def test_one_override_or_an_addition_is_a_warning(base, methods):
-    with pytest.warns(RuntimeWarning, match=f"override `{methods[0]}_chunks`"):
-        Applier(derived(base, *methods))
+@pytest.mark.parametrize("method", ["snapshot", "restore"])
+def test_a_single_override_is_refused(method):
+    with pytest.raises(TypeError, match=f"override `{method}_chunks`"):
+        Applier(derived(kv.Replica, method))
+
+
+def test_an_addition_that_the_base_may_call_is_a_warning():
+    with pytest.warns(RuntimeWarning, match="override `snapshot_chunks`"):
+        Applier(derived(Lines, "snapshot", "restore"))
 
 
 @pytest.mark.filterwarnings("error")
