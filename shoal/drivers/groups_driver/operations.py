@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from logging import ERROR, WARNING
 from typing import Final
 
-from raft import Config, RaftError
+from raft import Config
 from raft.groups.identity import host_of
 from raft.statemachine import FailureCode
 from raft.statemachine.extended import required_version
@@ -18,11 +18,10 @@ from shoal.drivers.groups_driver.runner import Replica, Runner
 from shoal.drivers.groups_driver.status import problems_by_cause
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.extensions import await_version
+from shoal.drivers.raft_common.transfers import transfer_to
 
 #: Election timeouts after which a host logs why it is not ready.
 _REPORT_AFTER: Final = 10
-#: Election timeouts between two attempts of a transfer.
-_TRANSFER_PAUSE: Final = 3
 #: Groups whose hold changes at the same time. Their reads count as pending requests.
 _HOLDS_MAX: Final = 64
 
@@ -96,17 +95,12 @@ async def transfer(runner: Runner, group: str, host: str) -> None:
     voters = {host_of(voter): voter for voter in machine.raft.configuration.voters}
     if host not in voters:
         raise ValueError(f"{host!r} is not among the hosts of {group!r}, {sorted(voters)}")
-    config, ask_at = machine.raft.config, runner.now()
-    async for _ in _attempts(machine.settings.request_timeout, config.heartbeat_interval / 2):
-        raft = runner.replica(group).raft
-        if raft.leader == voters[host]:
-            return
-        if runner.now() >= ask_at:  # Each attempt pauses the group's writes, and may be lost.
-            with suppress(RaftError):
-                runner.touch(group).transfer(voters[host], runner.now())
-                ask_at = runner.now() + _TRANSFER_PAUSE * config.election_timeout
-    reason = f"{host!r} has not become the leader of {group!r}"
-    raise RequestError(reason, FailureCode.TIMEOUT, indeterminate=True)
+    await transfer_to(
+        voters[host],
+        lambda: runner.replica(group).machine,
+        lambda: runner.touch(group).transfer(voters[host], runner.now()),
+        f"{host!r} has not become the leader of {group!r}",
+    )
 
 
 async def hold_versions(runner: Runner, held: bool) -> None:
