@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from hashlib import blake2b
 from itertools import chain
 from math import inf
@@ -239,6 +239,9 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             self._last_task = key
         except BaseException as error:
             self._failure = error
+            if isinstance(task, Apply):
+                with suppress(AttributeError):  # The exception may be a frozen dataclass.
+                    error.add_note(f"Raised while applying log entry {self.index}.")
             raise
         return self._last_result
 

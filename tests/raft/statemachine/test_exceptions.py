@@ -3,6 +3,7 @@
 import pickle
 import sys
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from itertools import count
 from random import Random
 from unittest.mock import Mock
@@ -364,3 +365,28 @@ def test_keyboard_interrupt_at_every_line():
         if is_acknowledged or commands != [b"first", b"first"]:
             assert commands == [b"first", b"x", b"first"], line
     assert line > 300
+
+
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    pass
+
+
+@pytest.mark.parametrize("error", [KeyError, FrozenError])
+@pytest.mark.parametrize("before", [0, 40])
+def test_an_exception_from_apply_names_its_log_entry(error, before):
+    def apply(index, command):
+        indexes.append(index)
+        if command == b"poison":
+            raise error
+
+    server, indexes = leader(), []
+    server.application.apply = apply
+    for command in [b"good"] * before + [b"poison", b"later"]:
+        server.submit(command, 3.0)
+
+    with pytest.raises(error) as caught:
+        server.pump(3.0, print)
+
+    notes = [f"Raised while applying log entry {indexes[before]}."] if error is KeyError else []
+    assert getattr(caught.value, "__notes__", []) == notes
