@@ -88,6 +88,7 @@ from raft.statemachine.outputs import (
     TakeSnapshot,
     Task,
 )
+from raft.statemachine.replicated.backups import check_backup
 from raft.statemachine.replicated.control import Control
 from raft.statemachine.settings import Settings
 
@@ -128,6 +129,7 @@ __all__ = [
     "Task",
     "VersionActivated",
     "advance_backup",
+    "check_backup",
     "for_extension",
     "pump",
 ]

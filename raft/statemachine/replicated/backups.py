@@ -10,6 +10,7 @@ are a msgpack array. They need format 2, and the time needs format 3, so that no
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from itertools import chain
@@ -18,6 +19,7 @@ from typing import Any, Final, TypeGuard, TypeVar
 import msgpack
 from attrs import frozen
 
+from raft.arguments import check_type
 from raft.sessions.lineage import Lineage, read_lineage
 from raft.statemachine.replicated.control import unpack
 
@@ -97,6 +99,24 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
         version, index, cluster_id, members, commands, time, read_lineage(lineage)
     )
     return header, _verified(data[_START : end + size], chain([data[end + size :]], chunks))
+
+
+def check_backup(backup: bytes) -> None:
+    """Verify a backup's header and checksum, without restoring it.
+
+    Raises:
+        ValueError: The data is truncated or damaged, is not a backup, or needs a later release.
+
+    Examples:
+        >>> check_backup(b"404: Not Found")
+        Traceback (most recent call last):
+        ValueError: the data is damaged, or is not a backup
+    """
+    check_type(backup, bytes, "backup")
+    header, chunks = read_backup(iter([backup]))
+    if header is None:
+        raise ValueError("the data is damaged, or is not a backup")
+    deque(chunks, maxlen=0)
 
 
 def _is_tuple_of(kind: type[_T], value: object) -> TypeGuard[tuple[_T, ...]]:
