@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from itertools import groupby
+from typing import Final, NamedTuple
+from urllib.parse import unquote
 
 from kvstore.commands import Get, Range
 from kvstore.entry import Entry
@@ -11,10 +13,13 @@ from kvstore.results import GetOk
 from shoal.coordination.backend import Backend, expect
 from shoal.coordination.claim import SHARED
 from shoal.coordination.key_lock import GROUP
+from shoal.coordination.kvstore_backend import KvstoreBackend
+
+_KINDS: Final = ("lock", "election", "semaphore")
 
 
 class Contender(NamedTuple):
-    """A holder or a waiter.
+    """A holder or a waiter of a lock, a semaphore or an election.
 
     Attributes:
         kind: "lock", "shared lock", "semaphore" or "election". If locks and elections have the same
@@ -32,23 +37,36 @@ class Contender(NamedTuple):
 
 async def contenders(store: Backend, name: str) -> list[Contender]:
     """Return the contenders of all recipes called `name`, each in order of arrival."""
-    prefixes = {kind: store.line_prefix(kind, name) for kind in ("lock", "election", "semaphore")}
+    prefixes = {kind: store.line_prefix(kind, name) for kind in _KINDS}
     if prefixes["lock"] == prefixes["election"]:
         prefixes = {"lock or election": prefixes["lock"], "semaphore": prefixes["semaphore"]}
     found: list[Contender] = []
     for kind, prefix in prefixes.items():
         entries, revision = await store.select(Range(prefix))
-        tickets = sorted(entries, key=lambda each: each.create_revision)
-        line = list(_line(store, kind, tickets))
+        line = list(_line(store, kind, entries))
         if kind == "lock" and store.has_key_locks:
             line = _with_key(line, expect(await store.read(Get(name, revision)), GetOk).entry)
         found += line
     return found
 
 
+async def all_contenders(store: KvstoreBackend) -> dict[str, list[Contender]]:
+    """Return the contenders of every recipe, by name."""
+    found: dict[str, list[Contender]] = {}
+    for kind in _KINDS:
+        root = store.line_prefix(kind, "").removesuffix("/")
+        entries, revision = await store.select(Range(root))
+        for escaped, tickets in groupby(entries, lambda each: each.key.split("/")[2]):
+            name, line = unquote(escaped), list(_line(store, kind, list(tickets)))
+            if kind == "lock" and not escaped.startswith("#"):  # A hash does not name the key.
+                line = _with_key(line, expect(await store.read(Get(name, revision)), GetOk).entry)
+            found.setdefault(name, []).extend(line)
+    return found
+
+
 def _line(store: Backend, kind: str, tickets: Sequence[Entry]) -> Iterator[Contender]:
     are_shared = True
-    for place, ticket in enumerate(tickets):
+    for place, ticket in enumerate(sorted(tickets, key=lambda each: each.create_revision)):
         is_shared = ticket.key.endswith(SHARED)
         are_shared &= is_shared
         if not store.is_ticket(ticket):
