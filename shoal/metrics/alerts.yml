@@ -1,12 +1,13 @@
-# Alerts for Prometheus (`rule_files`), which treat each job as one cluster. The group `shoal` is for
-# nodes and Consul agents, `shoal-raft` for services on `RaftDriver`, and `shoal-jobs` for both.
+# Alerts for Prometheus (`rule_files`). The group `shoal` is for nodes and Consul agents, `shoal-raft`
+# for services on `RaftDriver`, and `shoal-jobs` for both. Each job is one cluster, unless the label
+# `namespace` divides it. The last two groups also divide it by the label `app`.
 groups:
   - name: shoal
     rules:
       - alert: NoLeader
         expr: >
-          sum by (job) (shoal_store_leads) == 0
-          or sum by (job) (consul_server_isLeader) == 0
+          sum by (job, namespace) (shoal_store_leads) == 0
+          or sum by (job, namespace) (consul_server_isLeader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -14,9 +15,9 @@ groups:
 
       - alert: NoServerScraped
         expr: >
-          (count by (job) (count_over_time(shoal_store_leads[1d]))
-            or count by (job) (count_over_time(consul_server_isLeader[1d])))
-          unless (count by (job) (shoal_store_leads) or count by (job) (consul_server_isLeader))
+          (count by (job, namespace) (count_over_time(shoal_store_leads[1d]))
+            or count by (job, namespace) (count_over_time(consul_server_isLeader[1d])))
+          unless (count by (job, namespace) (shoal_store_leads) or count by (job, namespace) (consul_server_isLeader))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -24,11 +25,11 @@ groups:
 
       - alert: NoServerMayFail
         expr: >
-          count by (job) (shoal_store_has_leader == 1)
-            <= floor(max by (job) (shoal_store_voters) / 2) + 1
-            and max by (job) (shoal_store_voters) > 2
-          or max by (job) (consul_autopilot_failure_tolerance) == 0
-            and max by (job) (consul_raft_peers) > 2
+          count by (job, namespace) (shoal_store_has_leader == 1)
+            <= floor(max by (job, namespace) (shoal_store_voters) / 2) + 1
+            and max by (job, namespace) (shoal_store_voters) > 2
+          or max by (job, namespace) (consul_autopilot_failure_tolerance) == 0
+            and max by (job, namespace) (consul_raft_peers) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -36,15 +37,15 @@ groups:
 
       - alert: VoterDown
         expr: >
-          max by (job) (shoal_store_voters_down) > 0
-          or min by (job) (consul_autopilot_healthy) == 0
+          max by (job, namespace) (shoal_store_voters_down) > 0
+          or min by (job, namespace) (consul_autopilot_healthy) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a voter is down, so fewer failures are tolerated; restart, replace or remove it"
 
       - alert: TwoClusters
-        expr: max by (job) (shoal_store_foreign_servers) > 0
+        expr: max by (job, namespace) (shoal_store_foreign_servers) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -52,23 +53,23 @@ groups:
 
       - alert: MembersFail
         expr: >
-          max by (job) (increase(shoal_members_failed_total[10m])) > 0
-          or max by (job) (increase(consul_serf_member_failed[10m])) > 0
+          max by (job, namespace) (increase(shoal_members_failed_total[10m])) > 0
+          or max by (job, namespace) (increase(consul_serf_member_failed[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: at least one member failed in the last ten minutes"
 
       - alert: LeadersChange
         expr: >
-          sum by (job) (increase(shoal_store_elections_won_total[15m])) > 2
-          or sum by (job) (increase(consul_raft_state_leader[15m])) > 2
+          sum by (job, namespace) (increase(shoal_store_elections_won_total[15m])) > 2
+          or sum by (job, namespace) (increase(consul_raft_state_leader[15m])) > 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: more than two leader changes in 15 minutes; check disks, CPU and network"
 
       - alert: QuotaNearlyFull
         expr: >
-          max by (job) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.8
+          max by (job, namespace) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -76,7 +77,7 @@ groups:
 
       - alert: QuotaFull
         expr: >
-          max by (job) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.95
+          max by (job, namespace) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.95
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the store uses more than 95% of its quota; at the quota, writes that add data fail"
@@ -114,8 +115,8 @@ groups:
 
       - alert: SlowDisk
         expr: >
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(shoal_store_sync_seconds_bucket[5m]))) > 0.1
-          or max by (job, instance) (consul_raft_leader_dispatchLog{quantile="0.99"}) > 100
+          histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(shoal_store_sync_seconds_bucket[5m]))) > 0.1
+          or max by (job, namespace, instance) (consul_raft_leader_dispatchLog{quantile="0.99"}) > 100
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -126,10 +127,10 @@ groups:
       # The second window is for a job that runs, or fails, only once in several hours.
       - alert: JobKeepsFailing
         expr: >
-          (sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[15m])) >= 2
-            unless sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[15m])) > 0)
-          or (sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[1d])) >= 2
-            unless sum by (job, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[1d])) > 0)
+          (sum by (job, namespace, app, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[15m])) >= 2
+            unless sum by (job, namespace, app, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[15m])) > 0)
+          or (sum by (job, namespace, app, name) (increase(shoal_lock_outcomes_total{outcome="failed"}[1d])) >= 2
+            unless sum by (job, namespace, app, name) (increase(shoal_lock_outcomes_total{outcome="finished"}[1d])) > 0)
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -144,7 +145,7 @@ groups:
   - name: shoal-raft
     rules:
       - alert: RaftNoLeader
-        expr: sum by (job) (shoal_raft_leads) == 0
+        expr: sum by (job, namespace, app) (shoal_raft_leads) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -152,8 +153,8 @@ groups:
 
       - alert: RaftNoServerScraped
         expr: >
-          count by (job) (count_over_time(shoal_raft_leads[1d]))
-          unless count by (job) (shoal_raft_leads)
+          count by (job, namespace, app) (count_over_time(shoal_raft_leads[1d]))
+          unless count by (job, namespace, app) (shoal_raft_leads)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -161,15 +162,15 @@ groups:
 
       - alert: RaftNoServerMayFail
         expr: >
-          sum by (job) (shoal_raft_ready) <= floor(max by (job) (shoal_raft_voters) / 2) + 1
-          and max by (job) (shoal_raft_voters) > 1
+          sum by (job, namespace, app) (shoal_raft_ready) <= floor(max by (job, namespace, app) (shoal_raft_voters) / 2) + 1
+          and max by (job, namespace, app) (shoal_raft_voters) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the cluster will lose its quorum if one more server fails"
 
       - alert: RaftTwoClusters
-        expr: sum by (job) (shoal_raft_leads) > 1
+        expr: sum by (job, namespace, app) (shoal_raft_leads) > 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -204,27 +205,27 @@ groups:
           description: "After a deploy, roll back first: a changed result, snapshot or digest needs a new version. Otherwise, make the application deterministic."
 
       - alert: RaftQuotaNearlyFull
-        expr: max by (job, unit) (shoal_raft_quota_used / shoal_raft_quota_limit) > 0.8
+        expr: max by (job, namespace, app, unit) (shoal_raft_quota_used / shoal_raft_quota_limit) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the store uses more than 80% of its quota of {{ $labels.unit }}"
 
       - alert: RaftQuotaFull
-        expr: max by (job, unit) (shoal_raft_quota_used >= 0.95 * shoal_raft_quota_limit)
+        expr: max by (job, namespace, app, unit) (shoal_raft_quota_used >= 0.95 * shoal_raft_quota_limit)
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: the store uses at least 95% of its quota of {{ $labels.unit }}; at the quota, writes that add data fail"
 
       - alert: RaftVersionsHeld
-        expr: max by (job) (shoal_raft_versions_held) > 0
+        expr: max by (job, namespace, app) (shoal_raft_versions_held) > 0
         for: 1d
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: versions have been held for a day; call `hold_versions(False)` on the leader"
 
       - alert: RaftLeadersChange
-        expr: changes((max by (job) (shoal_raft_term))[15m:1m]) > 3
+        expr: changes((max by (job, namespace, app) (shoal_raft_term))[15m:1m]) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: more than three elections in 15 minutes; check disks, CPU and network"

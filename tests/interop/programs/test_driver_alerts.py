@@ -63,14 +63,17 @@ def healthy():
 
 @pytest.mark.parametrize(("changed", "values", "expected"), CASES)
 def test_exactly_the_expected_alerts_fire(healthy, changed, values, expected, tmp_path):
+    """The same job has two healthy clusters, which must neither raise nor hide an alert."""
     assert changed in healthy
     step, inputs = 180 if changed == "versions_held" else 1, []
-    for series, each in (healthy | {changed: values}).items():
-        name, _, labels = series.rstrip("}").partition("{")
-        for it in "abc":
-            is_follower = series == "leads" != changed and it != "a"
-            full = f'shoal_raft_{name}{{job="j", instance="{it}", {labels}}}'
-            inputs.append({"series": full, "values": "0x20" if is_follower else each})
+    for cluster, changes in ("live a", {changed: values}), ("staging a", {}), ("live b", {}):
+        own = 'job="j", namespace="{}", app="{}"'.format(*cluster.split())
+        for series, each in (healthy | changes).items():
+            name, _, labels = series.rstrip("}").partition("{")
+            for it in "abc":
+                is_follower = series == "leads" and series not in changes and it != "a"
+                full = f'shoal_raft_{name}{{{own}, instance="{it}", {labels}}}'
+                inputs.append({"series": full, "values": "0x20" if is_follower else each})
     firing = {
         "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": f"{10 * step}m",
