@@ -250,6 +250,7 @@ class RemoteClient(NoShallowCopy):
         self._moved_after = 0  # the last attempt before a race was won
         self._redirects = Redirects(retry_timeout, request_timeout)
         self._paused_until = self._calm_until = -inf  # after a retry-after
+        self._patient_until = -inf
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
         """Start a command, and return its request number. `context` is returned with the result."""
@@ -330,6 +331,14 @@ class RemoteClient(NoShallowCopy):
         """
         return all(each._number < self._lost for each in attempts)  # noqa: SLF001
 
+    def be_patient(self, until: float) -> None:
+        """Consider no call lost before `until`, because the transport knows why its calls are slow.
+
+        For example, it may wait for a connection. Commands still time out. The time replaces that
+        of an earlier call, and may be infinite.
+        """
+        self._patient_until = until
+
     def poll(self) -> Attempt | CommandFinished | None:
         """Remove and return the oldest output; return None if there is none."""
         return self._outputs.popleft() if self._outputs else None
@@ -338,7 +347,7 @@ class RemoteClient(NoShallowCopy):
         """Return the time at which `handle_timeout` is due, or None if no command is pending."""
         if not self._pending:
             return None
-        due = self._due if self._in_flight else self._resume_at
+        due = self._lost_at if self._in_flight else self._resume_at
         return min(due, self._copy_at, next(iter(self._pending.values())).deadline)
 
     def handle_timeout(self, now: float) -> None:
@@ -355,6 +364,10 @@ class RemoteClient(NoShallowCopy):
         return self._now
 
     @property
+    def _lost_at(self) -> float:
+        return max(self._due, self._patient_until)
+
+    @property
     def _resume_at(self) -> float:
         return max(self._due, self._paused_until)
 
@@ -365,7 +378,7 @@ class RemoteClient(NoShallowCopy):
     def _step(self) -> None:
         now = self._now
         self._follow_race()
-        if self._in_flight and self._due <= now:
+        if self._in_flight and self._lost_at <= now:
             self._on_timeout()
         while self._pending and (oldest := next(iter(self._pending.values()))).deadline <= now:
             cause = self._last_failure or "no reply"

@@ -37,7 +37,7 @@ class Visitors:
 
     def __init__(self) -> None:
         self._connected: Counter[float] = Counter()
-        self._departed, self._forget_at = inf, -inf  # the first expiry among those that have left
+        self._departed, self._left_at = inf, -inf  # the first expiry among those that have left
 
     def enter(self, certificate: bytes) -> float:
         """Note a connection's certificate, in DER form, and return the argument for `leave`."""
@@ -55,7 +55,7 @@ class Visitors:
         if self._connected[expiry] <= 0:
             del self._connected[expiry]
         if expiry <= self._recent():
-            self._departed, self._forget_at = expiry, time.monotonic() + _MEMORY
+            self._departed, self._left_at = expiry, time.monotonic()
 
     def times(self) -> dict[str, float]:
         """Return the first expiry among the recent clients, under the label `client`."""
@@ -63,7 +63,7 @@ class Visitors:
         return {} if first == inf else {"client": first}
 
     def _recent(self) -> float:
-        return self._departed if time.monotonic() < self._forget_at else inf
+        return self._departed if time.monotonic() < self._left_at + _MEMORY else inf
 
 
 def _times(context: ssl.SSLContext) -> tuple[list[float], list[float]]:

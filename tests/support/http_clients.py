@@ -100,7 +100,7 @@ class Cluster(AsyncExitStack):
     async def connect(self, name="a", *, raw=False):
         tls = self.context() if self.authority and not raw else None
         reader, writer = await asyncio.open_connection(HOST, self.ports[name], ssl=tls)
-        self.callback(writer.transport.abort)
+        self.callback(lambda: writer.transport.abort())  # noqa: PLW0108  # keeps the writer
         return reader, writer
 
     async def relay(self, choose):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from math import inf
 from typing import Any, Final
 
 from shoal import timeouts
@@ -48,7 +49,7 @@ class Availability:
             if self._server.leader is not None:
                 self._is_decided.set()
             if self.ends(self._ready_at):
-                for each in [each for each in connections.open if not each.is_busy]:
+                for each in [each for each in connections.open if each.idle_since < inf]:
                     if self.ends(each.opened_at):
                         each.close()
             await asyncio.sleep(_TICK)

@@ -75,7 +75,8 @@ class HttpClient(RaftClient):
         is_collection = isinstance(urls, Collection) and not isinstance(urls, str)
         if not is_collection or not all(isinstance(each, str) for each in urls):
             raise TypeError(f"urls must be a list or a dict of strings, not {type(urls).__name__}")
-        self._pool = Pool(urls, read_security(tls, plaintext=plaintext), retry_timeout)
+        certificates = read_security(tls, plaintext=plaintext)
+        self._pool = Pool(urls, certificates, retry_timeout, self._on_patience)
         super().__init__(
             self._pool,
             self._execute,
@@ -120,6 +121,10 @@ class HttpClient(RaftClient):
         finally:
             with timeouts.shield_from_anyio(self._request_timeout):
                 await self._pool.close(calls)
+
+    def _on_patience(self, seconds: float) -> None:
+        self._client.be_patient(self._own_loop().time() + seconds)
+        self._pump()
 
     async def _carry(self, call: Call) -> bytes:
         return await self._execute(call.server, call.encode(), call.timeout)

@@ -11,6 +11,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable
+from heapq import nsmallest
 from math import inf
 from typing import Any, Final, cast
 
@@ -25,6 +26,10 @@ STALL: Final = 10.0
 _HELLO_MAX: Final = 32_768
 #: Handshakes get as many seconds as the loop's other work has just taken, within these limits.
 _SLICE_MIN, _SLICE_MAX = 0.005, 0.05
+#: Seconds. aiohttp's client reports an alert only if it has already written its request.
+_ALERT_DELAY: Final = 0.2
+#: While descriptors are short, so many connections are closed at a time, after these idle seconds.
+_EVICTIONS, _IDLE_MIN = 32, 1.0
 
 
 class Connections:
@@ -45,6 +50,13 @@ class Connections:
     def enqueue(self, connection: Connection) -> None:
         self._queue.append(connection)
         self._has_queued.set()
+
+    def make_room(self) -> None:
+        """Close the connections that have been idle longest, so that waiting clients get a turn."""
+        before = time.monotonic() - _IDLE_MIN
+        idle = [each for each in self.open if each.idle_since < before]
+        for each in nsmallest(_EVICTIONS, idle, key=lambda each: each.idle_since):
+            each.close()
 
     async def shake_hands(self) -> None:
         """Begin the queued handshakes in order, and leave half of the loop's time to the rest."""
@@ -67,12 +79,12 @@ class Connection(asyncio.Protocol, asyncio.Transport):
 
     Attributes:
         opened_at: When it was accepted, by `time.monotonic`.
-        is_busy: Whether a request is in progress.
+        idle_since: When its last request ended. It is infinite during a request or the handshake.
     """
 
     def __init__(self, owner: Connections) -> None:
         super().__init__()
-        self.opened_at, self.is_busy = time.monotonic(), False
+        self.opened_at, self.idle_since = time.monotonic(), inf
         self._owner = owner
         self._http: asyncio.Protocol | None = None
         self._tls: TlsStream | None = None
@@ -144,7 +156,7 @@ class Connection(asyncio.Protocol, asyncio.Transport):
             else:
                 self._refuse(error, tls.take())
             return b""
-        self._socket.write(tls.take())
+        self._write_raw(tls.take())
         if tls.is_ready and self._http is None:
             self._serve()
         return data
@@ -152,8 +164,7 @@ class Connection(asyncio.Protocol, asyncio.Transport):
     def _refuse(self, error: ssl.SSLError, alert: bytes) -> None:
         """Send the alert, and let the client close: a reset could overtake the alert."""
         self._is_refused = True
-        self._socket.write(alert)
-        self._socket.write_eof()
+        asyncio.get_running_loop().call_later(_ALERT_DELAY, self._write_raw, alert)
         cause = getattr(error, "verify_message", None) or error.reason
         host = (self.get_extra_info("peername") or "?")[0]
         text = f"the TLS handshake with a client at {host} has failed: {cause}"
@@ -164,6 +175,7 @@ class Connection(asyncio.Protocol, asyncio.Transport):
 
     def _serve(self) -> None:
         self._after_stall(None)
+        self.idle_since = time.monotonic()
         self._http = self._owner.http()
         self._http.connection_made(self)
 
@@ -182,12 +194,14 @@ class Connection(asyncio.Protocol, asyncio.Transport):
     # --- aiohttp's transport
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if self.is_closing():
-            return
-        if self._tls is not None:
+        if self._tls is not None and not self.is_closing():
             self._tls.send(bytes(data))
             data = self._tls.take()
-        self._socket.write(data)
+        self._write_raw(data)
+
+    def _write_raw(self, data: bytes | bytearray | memoryview) -> None:
+        if not self.is_closing():
+            self._socket.write(data)
 
     def close(self) -> None:
         if not self.is_closing():

@@ -5,7 +5,8 @@ slow to shake hands, and each such turn would add a handshake. Three rules preve
 
 1. An attempt to connect, a *dial*, outlasts its call, and so keeps its place in the server's queue.
    The first that succeeds ends the others.
-2. During a dial, and after a slow one, the client sees no server that would need another.
+2. While it waits for a dial, and for a time after a slow one, the client is *patient*: it repeats
+   no call, and sees no server that would need another dial.
 3. Once every server has failed, the dials slow down.
 """
 
@@ -14,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import lru_cache, partial
 from io import BytesIO
 from math import inf
@@ -24,6 +25,7 @@ from typing import Any, Final, NamedTuple
 import aiohttp
 from yarl import URL
 
+from shoal import timeouts
 from shoal.drivers.http.bodies import OVERHEAD, RESULT_MAX, read_body
 from shoal.net.certificates import Pair
 
@@ -35,6 +37,12 @@ _IDLE: Final = 600.0
 _DIAL: Final = aiohttp.ClientTimeout(connect=30)
 #: A call stops waiting for a connection this many seconds before its caller stops waiting for it.
 _MARGIN: Final = 0.1
+#: The parts in which a call waits for a dial.
+_STEPS: Final = 10
+#: The most dials to one address.
+_DIALS_MAX: Final = 3
+#: The longest patience after a slow dial, in seconds.
+_PATIENCE_MAX: Final = 10.0
 #: The longest pause before a dial, in seconds.
 _PAUSE_MAX: Final = 1.5
 #: aiohttp warns of a larger body, unless it is a file.
@@ -59,6 +67,7 @@ class _Link:
     def __init__(self) -> None:
         self.transports: set[asyncio.Transport] = set()
         self.dials: set[asyncio.Task[Exception | None]] = set()
+        self.paused_until = -inf  # when the latest dial begins
 
     def is_open(self) -> bool:
         return any(not each.is_closing() for each in self.transports)
@@ -80,13 +89,22 @@ def _route(url: str, path: str, scheme: str) -> URL:
 class Pool(Collection[str]):
     """Posts to servers. As a collection, it has the names of those that the client may use now.
 
+    Args:
+        on_patience: Receives the seconds of the patience, whenever they change.
+
     Attributes:
         current: The server that last responded.
+        patient_until: The end of the patience, by `time.monotonic`.
     """
 
     def __init__(
-        self, urls: Collection[str], certificates: Pair | None, retry_timeout: float
+        self,
+        urls: Collection[str],
+        certificates: Pair | None,
+        retry_timeout: float,
+        on_patience: Callable[[float], object],
     ) -> None:
+        self._on_patience = on_patience
         self._urls, self._certificates, self._retry_timeout = urls, certificates, retry_timeout
         self._scheme = "http" if certificates is None else "https"
         for name in urls:
@@ -94,17 +112,17 @@ class Pool(Collection[str]):
         self.current: str | None = None
         self._session: aiohttp.ClientSession | None = None
         self._links: dict[tuple[str | None, int | None], _Link] = {}
-        self._chosen, self._chosen_until = _Link(), -inf  # for rule 2
+        self._chosen, self.patient_until = _Link(), -inf  # for rule 2
         self._failures, self._failing_since = 0, inf  # for rule 3
         self._last_failure = ""
         self._rng = Random()
 
     def __contains__(self, name: object) -> bool:
-        return name in self._urls if time.monotonic() >= self._chosen_until else name in [*self]
+        return name in self._urls if time.monotonic() >= self.patient_until else name in [*self]
 
     def __iter__(self) -> Iterator[str]:
         names, chosen = list(self._urls), self._chosen
-        if time.monotonic() < self._chosen_until and (chosen.dials or chosen.is_open()):
+        if time.monotonic() < self.patient_until and (chosen.dials or chosen.is_open()):
             links = {name: self._link_of(name) for name in names}
             if chosen in links.values():
                 return (name for name, link in links.items() if link is chosen or link.is_open())
@@ -115,8 +133,8 @@ class Pool(Collection[str]):
 
     def stay(self) -> None:
         """For a moment, hide the servers that would need a dial, if `current` needs none."""
-        if self.current in self._urls and (now := time.monotonic()) >= self._chosen_until:
-            self._chosen, self._chosen_until = self._link_of(self.current), now + _MARGIN
+        if self.current in self._urls and time.monotonic() >= self.patient_until:
+            self._choose(self._link_of(self.current), _MARGIN)
 
     async def post(self, name: str, path: str, data: bytes, seconds: float) -> Response:
         """Make one request, whose caller waits for `seconds`.
@@ -127,13 +145,13 @@ class Pool(Collection[str]):
         self._session = self._session or aiohttp.ClientSession(
             connector=_Connector(self), cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
         )
-        wait = max(min(0.9 * self._retry_timeout, seconds - min(_MARGIN, seconds / 2)), 1e-6)
+        wait = seconds - min(_MARGIN, seconds / 2)
         try:
             async with self._session.post(
                 self._checked_url(name, path),
                 data=data if len(data) <= _BYTES_MAX else BytesIO(data),
                 ssl=self._certificates is None or self._certificates.contexts()[1],
-                timeout=aiohttp.ClientTimeout(connect=wait, ceil_threshold=inf),
+                timeout=aiohttp.ClientTimeout(connect=wait),
                 allow_redirects=False,
                 skip_auto_headers=("Accept", "Accept-Encoding", "User-Agent"),
             ) as response:
@@ -182,6 +200,10 @@ class Pool(Collection[str]):
             return _Link()
         return self._links.get((url.host, url.port)) or _Link()
 
+    def _choose(self, link: _Link, seconds: float) -> None:
+        self._chosen, self.patient_until = link, time.monotonic() + seconds
+        self._on_patience(seconds)
+
     def _on_failure(self, cause: str) -> None:
         self._failures, self._last_failure = self._failures + 1, cause
         self._failing_since = min(self._failing_since, time.monotonic())
@@ -189,39 +211,50 @@ class Pool(Collection[str]):
     # --- for the connector
 
     async def connect(self, url: URL, connect: Any, timeout: aiohttp.ClientTimeout) -> Any:
-        """Return the result of `connect(timeout)`, once the address has a connection."""
+        """Return the result of `connect`, once the address has a connection."""
         if (link := self._links.get(address := (url.host, url.port))) is None:
             self._links = {k: v for k, v in self._links.items() if v.dials or v.is_open()}
             link = self._links[address] = _Link()
         try:
-            if not link.is_open():
-                await self._await_dial(link, connect, timeout.connect or 0)
-            connection = await connect(timeout)
+            async with timeouts.timeout(timeout.connect):
+                if not link.is_open():
+                    await self._await_dial(link, connect)
+                connection = await connect(_DIAL)
         except (aiohttp.ClientError, OSError) as error:
-            raise _NotSent(str(error) or "no connection is free") from None
+            raise _NotSent(str(error) or self._still_connecting()) from None
         link.add(connection.transport)
         return connection
 
-    async def _await_dial(self, link: _Link, connect: Any, seconds: float) -> None:
-        now = time.monotonic()
-        is_overdue = link is not self._chosen or now >= self._chosen_until
+    async def _await_dial(self, link: _Link, connect: Any) -> None:
+        is_awaited = link is self._chosen and self.patient_until == inf
         # A lone address may be a balancer's, where another dial reaches another server.
-        if not link.dials or (is_overdue and len(self._urls) == 1):
-            pause = 0.0
+        if len(link.dials) < (_DIALS_MAX if len(self._urls) == 1 and not is_awaited else 1):
+            now, pause = time.monotonic(), 0.0
             if self._failures >= len(self._urls):
                 pause = self._rng.uniform(0.5, 1) * min(now - self._failing_since, _PAUSE_MAX)
+            link.paused_until = now + pause
             link.dials.add(dial := asyncio.create_task(self._dial(link, connect, pause)))
             dial.add_done_callback(link.dials.remove)
-            self._chosen, self._chosen_until = link, now + pause + 0.8 * self._retry_timeout
-        elif not is_overdue:
-            seconds = min(seconds, self._chosen_until + 0.1 * self._retry_timeout - now)
-        done, _ = await asyncio.wait(
-            link.dials, timeout=seconds, return_when=asyncio.FIRST_COMPLETED
-        )
+        self._choose(link, inf)
+        dials, steps = set(link.dials), 0
+        try:
+            # In steps, so that the server is not blamed for the time that this loop is blocked.
+            while steps < _STEPS and not any(each.done() for each in dials):
+                steps += time.monotonic() >= link.paused_until
+                step = self._retry_timeout / _STEPS
+                await asyncio.wait(dials, timeout=step, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            if link is self._chosen and self.patient_until == inf:
+                self._choose(link, -inf)
         if not link.is_open():
-            errors = [each.result() for each in done if not each.cancelled()]
-            earlier = f"; the last failure: {self._last_failure}" if self._failures else ""
-            raise _NotSent(next(filter(None, errors), f"still connecting{earlier}"))
+            errors = [each.result() for each in dials if each.done() and not each.cancelled()]
+            if None in errors:  # as at a balancer without a ready server
+                self._on_failure("the server has closed a new connection")
+            raise _NotSent(next(filter(None, errors), self._still_connecting()))
+
+    def _still_connecting(self) -> str:
+        earlier = f"; the last failure: {self._last_failure}" if self._failures else ""
+        return f"still connecting{earlier}"
 
     async def _dial(self, link: _Link, connect: Any, pause: float) -> Exception | None:
         """Add a connection to aiohttp's pool, or return the error."""
@@ -238,9 +271,7 @@ class Pool(Collection[str]):
         for other in self._links.values():
             for dial in other.dials - {asyncio.current_task()}:
                 dial.cancel()
-        now = time.monotonic()
-        self._chosen = link
-        self._chosen_until = now + min(3 * (now - began), 2 * self._retry_timeout)
+        self._choose(link, min(3 * (time.monotonic() - began), _PATIENCE_MAX))
         return None
 
 

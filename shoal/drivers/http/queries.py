@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Collection, Coroutine
 from http import HTTPStatus
 from random import Random
@@ -44,7 +45,9 @@ class Queries:
         calls: dict[_Call, str] = {}
         try:
             while (now := loop.time()) < deadline and not self._is_closed:
-                if now >= due:
+                if now >= due and calls and time.monotonic() < self._pool.patient_until:
+                    due = now + self._retry_timeout / 10
+                elif now >= due:
                     due = now + self._retry_timeout
                     if (name := self._choose(tried)) is None:
                         due, cause = now + _BACKOFF[2], "`urls` is empty"

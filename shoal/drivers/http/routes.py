@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack
+from math import inf
 from typing import Any, cast
 
 from aiohttp import web
@@ -36,11 +38,11 @@ class Routes:
             connection = cast("connections.Connection | None", request.transport)
             if connection is None:  # The client has left.
                 raise web.HTTPServiceUnavailable
-            connection.is_busy = True
+            connection.idle_since = inf
             try:
                 response = await handler(request)
             finally:
-                connection.is_busy = False
+                connection.idle_since = time.monotonic()
             if self._availability.ends(connection.opened_at):
                 response.force_close()
             return response

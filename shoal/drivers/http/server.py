@@ -27,7 +27,7 @@ from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.metrics.certificate_expiry import CLIENT_PORT, expiry_times
 from shoal.net.certificates import Files, Pair
 from shoal.net.listeners import Acceptor
-from shoal.net.sockets import tcp_listener
+from shoal.net.sockets import tcp_listeners
 
 #: The kernel's queue, and how many connections leave it in one turn of the loop.
 _BACKLOG, _BATCH = 4096, 128
@@ -100,9 +100,12 @@ async def serve_clients(
         found = await asyncio.get_running_loop().getaddrinfo(
             host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        listeners = [tcp_listener(target, family) for family, *_, target in dict.fromkeys(found)]
+        listeners = tcp_listeners(found)
         warn = partial(log.write, logging.WARNING)
-        acceptors += [Acceptor(each, connections, warn, batch=_BATCH) for each in listeners]
+        acceptors += [
+            Acceptor(each, connections, warn, batch=_BATCH, make_room=connections.make_room)
+            for each in listeners
+        ]
         for acceptor in acceptors:
             await acceptor.start(_BACKLOG)
         yield listeners[0].getsockname()[1]

@@ -165,3 +165,18 @@ def test_after_the_pause_the_client_adds_no_calls_for_a_while():
 
 
 # --- mixed releases
+
+
+# --- a transport's own reason to wait
+
+
+def test_a_patient_client_repeats_no_call_but_keeps_its_deadlines():
+    client, [attempt] = started(b"x")
+    client.be_patient(inf)
+    assert client.next_timeout() == 10
+
+    client.be_patient(4)
+    client.handle_timeout(3)
+    assert drain(client) == []
+    now, [retry] = wait(client)
+    assert (now, retry.data) == (4, attempt.data)
