@@ -11,8 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from functools import cache
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 from memberlist.errors import reduce_error
 from memberlist.node import DEAD, LEFT, Node, NodeState
@@ -34,6 +33,7 @@ from memberlist.testing.describe import describe
 
 #: One input may produce at most this many outputs, plus one for each member that ever existed.
 OUTPUTS_MAX: Final = 200
+_BOUNDED: Final = frozenset(get_args(Output)) - {KeyChanged}
 #: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
 #: The number of consecutive inputs after which a member's timer may still be due.
@@ -67,11 +67,6 @@ class InvariantBroken(AssertionError):
         self.rule = rule
 
     __reduce__ = reduce_error
-
-
-@cache
-def _is_bounded(kind: type) -> bool:
-    return kind is not KeyChanged and issubclass(kind, Output)
 
 
 class Invariants:
@@ -143,7 +138,7 @@ class Invariants:
         """
         # Only `Memberlist`'s outputs count. One state exchange can bring a wrapper any number of
         # its own events, and a `KeyChanged` for each key.
-        self._outputs += _is_bounded(type(output))
+        self._outputs += type(output) in _BOUNDED
         if type(output) is SendDatagram:
             if len(output.data) > self._datagram_size:
                 raise InvariantBroken(

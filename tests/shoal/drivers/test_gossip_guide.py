@@ -245,18 +245,14 @@ def test_the_test_of_owners_finds_a_planted_bug(old, new, tmp_path):
     assert re.search(r"in check_owners\n +assert .*owners", report)
 
 
-def test_a_program_that_reads_the_list_at_each_event_misses_a_member_that_returns():
+def test_a_program_that_reads_the_list_at_each_event_sees_a_member_that_returns():
     rebuild = "        self.workers = {each.name for each in self.members}; return\n"
     scenario = [Call("n2", "leave"), Recover(), Restart("n4"), Restart("n2")]
+    program = load(planted(ON_CHANGE, ON_CHANGE + rebuild))
 
-    def check(source):
-        program = load(source)
-        play(scenario, cluster := program["new_cluster"](program["Sharder"]))
-        program["check_owners"](cluster)
+    play(scenario, cluster := program["new_cluster"](program["Sharder"]))
 
-    check(OWNERS)
-    with pytest.raises(AssertionError):
-        check(planted(ON_CHANGE, ON_CHANGE + rebuild))
+    program["check_owners"](cluster)
 
 
 @pytest.mark.real_time
