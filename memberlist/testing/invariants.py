@@ -27,13 +27,14 @@ from memberlist.outputs import (
     MemberUpdated,
     Output,
     SendDatagram,
+    SendMessage,
     SuspicionConfirmed,
 )
 from memberlist.testing.describe import describe
 
 #: One input may produce at most this many outputs, plus one for each member that ever existed.
 OUTPUTS_MAX: Final = 200
-_BOUNDED: Final = frozenset(get_args(Output)) - {KeyChanged}
+_BOUNDED: Final = frozenset({*get_args(Output), SendMessage}) - {KeyChanged}
 #: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
 #: The number of consecutive inputs after which a member's timer may still be due.

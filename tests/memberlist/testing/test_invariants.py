@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from memberlist import SendMessage
 from memberlist.node import DEAD, LEFT, SUSPECT
 from memberlist.outputs import (
     Evidence,
@@ -143,10 +144,11 @@ def test_a_mutated_output_is_detected_during_the_run() -> None:
         cluster.call("n1", "say", HealthChanged(1, 0, "late"))
 
 
-def test_a_flood_of_outputs_is_seen() -> None:
+@pytest.mark.parametrize("output", [HealthChanged(1, 0, "late"), SendMessage(("n9", 0), b"")])
+def test_a_flood_of_outputs_is_seen(output) -> None:
     cluster = toys(1)
     toy = cluster.machine("n1")
-    toy._outputs.extend([HealthChanged(1, 0, "late")] * (OUTPUTS_MAX + 1))
+    toy._outputs.extend([output] * (OUTPUTS_MAX + 1))
 
     with pytest.raises(
         InvariantBroken, match=r"^bounded: n1 produced too many outputs for one input: 202"
