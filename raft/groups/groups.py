@@ -263,15 +263,14 @@ class Groups(NoShallowCopy, Generic[M]):
             state: The initial state of a `raft.statemachine` application: an `Applier.backup` or a
                 snapshot of the application, as bytes or chunks. It is read during the call.
             first_index: Log indexes start above this value, and above those of a backup.
-            version: The version of a snapshot. None means 1, and gives a `RuntimeWarning` if the
-                application supports several.
+            version: The version of a snapshot. It is required if the application supports several.
             timeout: Seconds after which the request fails. The group keeps trying to form. A
                 timeout of 600 is extended while `state` is being copied.
             context: Any value. It is returned in the outcome.
 
         Raises:
             ValueError: `hosts` lacks this host, this generation exists with other arguments, the
-                backup is damaged, or the group was started with `add`. Or the backup would repeat
+                backup is damaged, or the group was started with `add`. Or `state` would repeat
                 the log indexes of a generation that this host knows; see
                 `raft.statemachine.advance_backup`.
         """

@@ -358,9 +358,9 @@ class Replicas(Generic[M]):
             bootstrap.check_not_repeating(last_used)
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
-            bootstrap.warn_if_unversioned(machine)
+            bootstrap.check_versioned(machine)
+            bootstrap.check_snapshot_not_repeating(machine, last_used)
             bootstrap.warn_if_unmarked(machine)
-            bootstrap.warn_if_repeating(machine, last_used)
             if (old := self.groups.get(name)) is not None:
                 bootstrap.warn_if_incomplete(old.raft, old.applied)
             is_accepted = True

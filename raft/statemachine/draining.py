@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final, Protocol, Self
-from warnings import warn
 
 from raft.callbacks import check_finished, check_not_coroutine, check_plain, check_plain_methods
 from raft.codec import encode
@@ -95,12 +94,10 @@ class Pump:
             try:
                 server.pump_state = pump
             except AttributeError:
-                warn(
-                    f"cannot set {type(server).__name__}.pump_state, so calling `pump` after an"
-                    " exception can lose acknowledged entries: add 'pump_state' to `__slots__`",
-                    RuntimeWarning,
-                    stacklevel=3,
-                )
+                raise TypeError(
+                    f"`pump` cannot keep its state in {type(server).__name__}.pump_state: add"
+                    " 'pump_state' to `__slots__`"
+                ) from None
         return pump
 
     def fail(self, error: BaseException) -> None:

@@ -231,11 +231,11 @@ class GroupChaos:
         self._create_again(group)
 
     def _create(self, host: str, group: str, hosts: list[str], **options: Any) -> None:
-        if read_backup(iter([options.get("state") or b""]))[0] is not None:
+        state = options.get("state")
+        if state is not None and (not self._is_ledger or read_backup(iter([state]))[0] is not None):
             options["first_index"] = 2 * INDEX_GAP * options["generation"]  # above all earlier ones
         with catch_warnings():  # The operator gives up the writes that a snapshot lacks.
             filterwarnings("ignore", ".* has not applied its last commands")
-            filterwarnings("ignore", ".* will repeat log indexes")  # No client holds a token.
             self.cluster.request(host, "create", group, hosts, timeout=20.0, **options)
 
     def _create_again(self, group: str, *, everywhere: bool = False) -> None:

@@ -119,14 +119,12 @@ class Bootstrap:
                 " hosts or another state"
             )
 
-    def warn_if_unversioned(self, machine: object) -> None:
+    def check_versioned(self, machine: object) -> None:
         low, high = getattr(machine, "supported_versions", (1, 1))
         if self.is_unversioned and low < high:
-            warn(
-                f"version 1 is assumed for the state of {self.group!r}, but the application"
-                f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
-                RuntimeWarning,
-                stacklevel=5,
+            raise ValueError(
+                f"the state of {self.group!r} has no version, but the application supports"
+                f" versions {low} to {high}: pass `version`, or an `Applier.backup`"
             )
 
     def warn_if_unmarked(self, machine: object) -> None:
@@ -149,15 +147,13 @@ class Bootstrap:
                 " that generation as `past`"
             )
 
-    def warn_if_repeating(self, machine: object, last_used: int) -> None:
+    def check_snapshot_not_repeating(self, machine: object, last_used: int) -> None:
         """A snapshot may only reuse the name, unless its application tracks restores."""
         is_repeating = self.chunks is not None and self.first_index < last_used
         if is_repeating and getattr(machine, "_marks_restores", False):
-            warn(
-                f"the group {self.group!r} will repeat log indexes of an earlier generation, and so"
-                " its fencing tokens: pass an `Applier.backup`",
-                RuntimeWarning,
-                stacklevel=5,
+            raise ValueError(
+                f"the group {self.group!r} would repeat log indexes of an earlier generation, and"
+                " so its fencing tokens: pass an `Applier.backup`, or choose a new name"
             )
 
     def warn_if_incomplete(self, old: Raft, applied: int) -> None:

@@ -1,6 +1,5 @@
 """A restore replaces a group only once it has succeeded, and a failed replica harms no other."""
 
-import warnings
 from random import Random
 
 import pytest
@@ -158,22 +157,17 @@ def test_a_host_whose_replica_has_moved_away_can_still_restore_the_group():
     assert hosts.settles_on("ae")
 
 
-def test_a_backup_keeps_its_version_and_a_snapshot_without_one_gives_a_warning():
+def test_a_backup_keeps_its_version_and_a_snapshot_without_one_is_refused():
     hosts = Hosts(application=Versioned, streaming=True)
     applier = hosts.replicas("g")["a"].applier
     backup, files = applier.backup(), hosts._disks["a"][1].names()
 
-    with warnings.catch_warnings(action="error"):
-        with pytest.raises(RuntimeWarning, match="pass `version`"):
-            hosts.request("a", "create", "g", ABC, generation=2, state=b"raw")
-        assert hosts._disks["a"][1].names() == files
-        hosts.do("a", "create", ABC, generation=2, state=backup)
+    with pytest.raises(ValueError, match="pass `version`"):
+        hosts.request("a", "create", "g", ABC, generation=2, state=b"raw")
+    assert hosts._disks["a"][1].names() == files
+    hosts.do("a", "create", ABC, generation=2, state=backup)
     hosts.run(3.0)
     assert sorted(hosts.do("b", "query", b"")) == [b"first", b"migrated"]
-
-    with pytest.warns(RuntimeWarning) as caught:
-        hosts.machines["a"].create("h", ["a"], hosts.now, state=b"raw")
-    assert caught[0].filename == __file__
 
 
 def with_a_restarted_survivor(**options):
@@ -267,17 +261,17 @@ def test_a_restore_that_never_formed_has_used_no_index():
     hosts.do("a", "create", ABC, generation=3, state=backup)
 
 
-def test_a_snapshot_of_an_application_that_tracks_restores_gives_a_warning():
+def test_a_snapshot_of_an_application_that_tracks_restores_is_refused():
     class Locks(Ledger):
         def backup_restored(self, index):
             pass
 
     hosts = Hosts(application=Locks)
 
-    with pytest.warns(RuntimeWarning, match="fencing tokens: pass an `Applier") as caught:
+    with pytest.raises(ValueError, match="fencing tokens: pass an `Applier"):
         hosts.machines["a"].create("g", ABC, hosts.now, generation=2, state=b"first")
 
-    assert caught[0].filename == __file__
+    assert hosts.raft("a").id == "a#g1r1"
 
 
 # --- replicas that cannot start

@@ -291,13 +291,13 @@ def wrap(server, *slots):
     return type("Wrapper", (), {"__slots__": slots, **methods})()
 
 
-def test_a_wrapper_that_cannot_keep_the_state_works_with_a_warning():
+def test_a_wrapper_that_cannot_keep_the_state_is_refused():
     server = leader()
     server.submit(b"x", 3.0)
-    with pytest.warns(RuntimeWarning, match=r"Wrapper\.pump_state") as warned:
-        assert results(pump(wrap(server), 3.0, print, server.storage)) == [b"2"]
+    with pytest.raises(TypeError, match=r"Wrapper\.pump_state"):
+        pump(wrap(server), 3.0, print, server.storage)
 
-    assert warned[0].filename == __file__
+    assert results(pump(server, 3.0, print, server.storage)) == [b"2"]
 
 
 def test_a_wrapper_with_the_slot_remembers_a_failed_write():
