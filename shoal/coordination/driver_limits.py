@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import asdict, evolve, frozen
 
-from kvstore.commands import Command, Configure, SetQuota
+from kvstore.commands import Command, Configure, DropQuota, Put, SetQuota
 from kvstore.config import INTEGER_MAX, Config
-from kvstore.results import ConfigureOk, Ok, Result
+from kvstore.refusals import CasMismatch
+from kvstore.results import ConfigureOk, PutOk, Result, Success
 from shoal.coordination.backend import expect
 from shoal.coordination.election import Election
 from shoal.coordination.errors import NoAnswer
@@ -25,6 +26,13 @@ LOGGER: Final = logging.getLogger("shoal.raft")
 _ELECTION: Final = "shoal.limits"
 _TTL: Final = 5.0
 _RETRY_PAUSE: Final = 0.5
+
+#: The hidden key that says where a store's limits come from. It has one of the values below, and
+#: exists only if a coordinator has seen the cluster begin.
+_SOURCE: Final = "\0shoal/limits/source"
+_DEFAULTS_DUE: Final = b"the defaults, not yet set"
+_DEFAULTS: Final = b"the defaults"
+_PROGRAM: Final = b"the program"
 
 
 @frozen(kw_only=True)
@@ -52,8 +60,12 @@ class StoreLimits:
                 raise ValueError(f"{name} must be from 1 to 2**63 - 1 bytes, or None, not {size}")
 
 
+#: Stands for an omitted `limits`. A store with other sizes than these has an operator's.
+DEFAULT_LIMITS: Final = StoreLimits()
+
+
 class LimitSetter:
-    """Sets the absent limits once.
+    """Sets the absent limits once. A program's limits also replace the defaults.
 
     `Configure` and `SetQuota` take no condition, so a late one would replace an operator's value.
     The coordinators therefore take turns through an election, and each reads again in its turn.
@@ -62,6 +74,9 @@ class LimitSetter:
     def __init__(self, backend: DriverBackend, limits: StoreLimits) -> None:
         self._backend, self._limits = backend, limits
         self._task: asyncio.Task[None] | None = None
+        self._is_default = limits is DEFAULT_LIMITS
+        self._is_new = False
+        self._may_change = not self._is_default
 
     def start(self) -> None:
         self._task = self._backend.spawn(self._run())
@@ -71,11 +86,13 @@ class LimitSetter:
         backend, task = self._backend, self._task
         if task is None or task.done():
             return await backend.write_as(actor, command)
-        await backend.revision()  # raises if the cluster does not serve
+        await backend.inspect(_source)  # raises if the cluster does not serve
         await asyncio.wait([task], timeout=backend.timeout)
         if not task.done():
             raise NoAnswer("the store's limits are still being set", sent=False)
-        if isinstance(command, Configure):  # The caller's copy predates the limits.
+        if (
+            isinstance(command, Configure) and self._may_change
+        ):  # The caller's copy predates the limits.
             current, config = await backend.inspect(lambda store: store.config), command.config
             config = evolve(config, feature_level=max(config.feature_level, current.feature_level))
             if config.history_bytes is None:
@@ -90,16 +107,35 @@ class LimitSetter:
         while True:
             try:
                 await backend.server.ready()
+                self._is_new = self._is_new or backend.server.has_just_founded()
+                self._may_change |= self._is_new
+                if self._is_new and (mark := await backend.inspect(self._first_mark)):
+                    await self._write_first(mark)
                 if await backend.inspect(self._missing):
+                    self._may_change = True
                     async with Election(backend, _ELECTION, _TTL).lead():
                         await self._set()
-                await self._report_differences()
+                if not self._is_default:
+                    await self._report_differences()
             except Refused as error:
                 LOGGER.error("%s: cannot set the store's limits: %s", backend.name, error)  # noqa: TRY400
             except ShoalError:
                 await asyncio.sleep(_RETRY_PAUSE)
                 continue
             return
+
+    def _first_mark(self, store: Store) -> bytes | None:
+        """Return the source for a new store that has none."""
+        if _source(store) is not None:
+            return None
+        is_free = store.quota() is None and store.config.history_bytes is None
+        return _DEFAULTS_DUE if self._is_default and is_free else _PROGRAM
+
+    async def _write_first(self, mark: bytes) -> None:
+        """Write the source before the election, so that a later run can finish the work."""
+        result = await self._backend.write(Put(_SOURCE, mark, cas=0))
+        if not isinstance(result, CasMismatch):
+            expect(result, PutOk)
 
     async def _report_differences(self) -> None:
         quota, config = await self._backend.inspect(lambda store: (store.quota(), store.config))
@@ -113,16 +149,24 @@ class LimitSetter:
 
     def _missing(self, store: Store) -> Command | None:
         """Return the next command that the store needs."""
+        source = _source(store)
+        if self._is_default and source != _DEFAULTS_DUE:
+            return None
+        has_defaults = source in (_DEFAULTS_DUE, _DEFAULTS)
         max_keys, max_bytes = store.quota() or (None, None)
-        needs_quota = max_bytes is None and self._limits.quota is not None
-        config = store.config
-        if config.history_bytes is None:
+        quota, config = max_bytes, store.config
+        if quota is None or (has_defaults and quota == DEFAULT_LIMITS.quota):
+            quota = self._limits.quota
+        history = config.history_bytes
+        if history is None or (has_defaults and history == DEFAULT_LIMITS.history_size):
             config = evolve(config, history_bytes=self._limits.history_size)
-        if needs_quota:
-            config = evolve(config, soft_quotas=True)
+        if quota != max_bytes:
+            config = evolve(config, soft_quotas=quota is not None)
         if config != store.config:
             return Configure(config)
-        return SetQuota("", max_keys, self._limits.quota) if needs_quota else None
+        if quota != max_bytes:
+            return DropQuota("") if max_keys is quota is None else SetQuota("", max_keys, quota)
+        return Put(_SOURCE, _DEFAULTS if self._is_default else _PROGRAM) if has_defaults else None
 
     async def _set(self) -> None:
         backend = self._backend
@@ -133,7 +177,7 @@ class LimitSetter:
             if isinstance(command, Configure):
                 await self._configure(read, command.config)
             else:
-                expect(await backend.write(command), Ok)
+                expect(await backend.write(command), Success)
 
     async def _configure(self, expected: Config, new: Config) -> None:
         """Replace the configuration, and restore what another client changed since the read."""
@@ -144,3 +188,8 @@ class LimitSetter:
             before = asdict(expected)
             theirs: dict[str, Any] = {k: v for k, v in asdict(old).items() if v != before[k]}
             expected, new = new, evolve(new, **theirs)
+
+
+def _source(store: Store) -> bytes | None:
+    entry = store.get(_SOURCE)
+    return None if entry is None else entry.value

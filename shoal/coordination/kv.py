@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Container, Sequence
-from typing import TYPE_CHECKING, Final, overload
+from typing import TYPE_CHECKING, overload
 
 from attrs import evolve
 
@@ -12,7 +11,6 @@ from kvstore.commands import (
     Check,
     Command,
     Count,
-    Create,
     Delete,
     DeleteRange,
     Get,
@@ -21,7 +19,6 @@ from kvstore.commands import (
     Put,
     Range,
     Returns,
-    SessionOpen,
     Txn,
 )
 from kvstore.entry import Entry
@@ -35,12 +32,6 @@ from shoal.coordination.arguments import (
 )
 from shoal.coordination.backend import Backend, expect, one_key, under
 from shoal.coordination.watch import Watch
-
-LOGGER = logging.getLogger("shoal.node")
-
-_WITH_TTL: Final = (Put, Create, SessionOpen)
-#: The search for a short TTL ignores transactions that are nested more deeply.
-_DEPTH_MAX: Final = 8
 
 
 class KeyValueAPI:
@@ -58,8 +49,6 @@ class KeyValueAPI:
 
     if TYPE_CHECKING:
         _backend: Backend  # set by the subclass
-
-    _has_warned_of_ttl = False
 
     # --- keys
 
@@ -237,7 +226,6 @@ class KeyValueAPI:
             actor: The accessor ID of the ACL token whose permissions apply, if access control is
                 enabled.
         """
-        self._check_unit(command)
         return await self._backend.write(command, actor=actor)
 
     @overload
@@ -284,30 +272,6 @@ class KeyValueAPI:
         if check_timeout(timeout) is None:
             raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
         return await self._backend.wait(command, index, timeout)
-
-    def _check_unit(self, command: Command) -> None:
-        """Warn once of a TTL that may be meant in seconds, as those of the methods are."""
-        if not self._has_warned_of_ttl and (found := _with_short_ttl(command)) is not None:
-            self._has_warned_of_ttl = True
-            LOGGER.warning(
-                "%s: a `%s` has a TTL of only %d ms: the `ttl` of a `kvstore` command is in"
-                " milliseconds, so for seconds, pass `ttl=kvstore.seconds(...)`",
-                self._backend.name,
-                type(found).__name__,
-                found.ttl,
-            )
-
-
-def _with_short_ttl(command: object, depth: int = 0) -> Put | Create | SessionOpen | None:
-    """Return the first command with a TTL under a second. The store refuses invalid fields."""
-    if isinstance(command, _WITH_TTL):
-        return command if type(command.ttl) is int and 0 < command.ttl < 1000 else None
-    if type(command) is Txn and depth < _DEPTH_MAX:
-        for branch in command.then, command.otherwise:
-            for each in branch if type(branch) is tuple else ():
-                if (found := _with_short_ttl(each, depth + 1)) is not None:
-                    return found
-    return None
 
 
 def _claiming(operation: Operation, checked: Container[str | None]) -> Operation:

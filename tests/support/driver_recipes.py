@@ -89,7 +89,7 @@ class Rig(AsyncExitStack):
 
         def send(to, data):
             if to in self.servers and name not in self.mute and to not in self.deaf:
-                free_at[to] = max(free_at[to], loop.time()) + 8 * len(data) / self.bits
+                free_at[to] = max(free_at.get(to, -inf), loop.time()) + 8 * len(data) / self.bits
                 loop.call_at(free_at[to] + self.latency, self.servers[to].receive, data)
 
         self.servers[name] = server = RaftDriver(
@@ -109,9 +109,9 @@ class Rig(AsyncExitStack):
         self.deaf.clear()
 
     def connect(self, actor=None, grace=None, **_):
-        """Return a coordinator on the next of the first followers."""
+        """Return a coordinator on the next of the first followers. It sets no limits."""
         return shoal.DriverCoordinator(
-            self.servers[next(self._followers)], actor=actor, grace=grace
+            self.servers[next(self._followers)], actor=actor, grace=grace, limits=None
         )
 
     async def compact(self, store, revision):

@@ -9,8 +9,9 @@ from attrs import evolve
 import kvstore as kv
 import shoal
 from raft.statemachine import Extended, MemoryStorage
+from shoal.coordination.driver_limits import DEFAULT_LIMITS
 from shoal.drivers import RaftDriver
-from tests.support.driver_recipes import errors, on_followers, run_virtually
+from tests.support.driver_recipes import NAMES, Rig, errors, on_followers, run_virtually
 
 pytestmark = pytest.mark.real_time
 LOGGER = "shoal.coordination.driver_limits.LOGGER"
@@ -177,3 +178,129 @@ def test_invalid_limits_are_refused_at_once():
         for value in 0, -1, 2**63:
             with pytest.raises(ValueError, match=f"{name} must be from 1"):
                 shoal.StoreLimits(**{name: value})
+
+
+# --- the defaults
+
+DEFAULTS, UNLIMITED = ((None, 256 << 20), 16 << 20, True), (None, None, False)
+
+
+def on_a_new_cluster(test):
+    async def main():
+        async with Rig() as rig:
+            await test(rig)
+
+    def run():
+        run_virtually(main)
+
+    return run
+
+
+async def restart(rig):
+    for name in NAMES:
+        await rig.stop(name)
+    for name in NAMES:
+        await rig.start(name)
+    await rig.servers["a"].ready()
+    return rig.servers["a"]
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_any_first_server_sets_the_defaults(name):
+    @on_a_new_cluster
+    async def test(rig):
+        async with shoal.DriverCoordinator(rig.servers[name]) as store:
+            await asyncio.sleep(1)
+            assert await limits_of(rig.servers["a"]) == DEFAULTS
+            assert await store.keys() == []
+            assert await store.execute(kv.DropQuota(""))
+        assert await run_with(rig.servers["b"], DEFAULT_LIMITS) == (None, 16 << 20, True)
+
+    test()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_concurrent", [False, True])
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [
+        (LIMITS, ((None, 2000), 3000, True)),
+        (shoal.StoreLimits(quota=None), (None, 16 << 20, False)),
+        (shoal.StoreLimits(quota=None, history_size=None), UNLIMITED),
+    ],
+)
+def test_a_programs_limits_replace_the_defaults(limits, expected, is_concurrent):
+    @on_a_new_cluster
+    async def test(rig):
+        defaults = asyncio.gather(*(run_with(rig.servers[it], DEFAULT_LIMITS) for it in "ab"))
+        if not is_concurrent:
+            assert await defaults == [DEFAULTS] * 2
+            await restart(rig)
+        await asyncio.gather(run_with(rig.servers["c"], limits), defaults)
+        assert await run_with(rig.servers["a"], DEFAULT_LIMITS) == expected
+
+    test()
+
+
+@on_a_new_cluster
+async def test_chosen_limits_are_not_taken_for_the_defaults(rig):
+    assert await run_with(rig.servers["a"], DEFAULT_LIMITS) == DEFAULTS
+    assert await run_with(rig.servers["a"], shoal.StoreLimits()) == DEFAULTS
+    assert await run_with(rig.servers["a"], LIMITS) == DEFAULTS
+
+
+@on_a_new_cluster
+async def test_an_operators_quota_is_not_taken_for_the_default(rig):
+    async with shoal.DriverCoordinator(rig.servers["a"]) as store:
+        assert await store.execute(kv.SetQuota("", max_bytes=77))
+    assert await run_with(rig.servers["a"], LIMITS) == ((None, 77), 3000, True)
+
+
+@on_a_new_cluster
+async def test_a_later_run_finishes_setting_the_defaults(rig):
+    other = shoal.DriverCoordinator(rig.servers["b"], limits=None)
+    async with other, other.election("shoal.limits").lead():
+        assert await run_with(rig.servers["a"], DEFAULT_LIMITS) == UNLIMITED
+    assert await run_with(await restart(rig), DEFAULT_LIMITS) == DEFAULTS
+
+
+@on_a_new_cluster
+async def test_a_server_that_restarts_in_the_first_term_writes_nothing(rig):
+    name = next(it for it in NAMES if it != rig.leader)
+    await rig.stop(name)
+    await rig.start(name)
+    with mock.patch.object(rig.servers[name], "start_command") as start:
+        assert await run_with(rig.servers[name], DEFAULT_LIMITS) == UNLIMITED
+    start.assert_not_called()
+
+
+@on_a_new_cluster
+async def test_a_server_that_joins_in_the_first_term_sets_no_defaults(rig):
+    def send(to, data):
+        asyncio.get_running_loop().call_soon(rig.servers[to].receive, data)
+
+    async with RaftDriver(kv.Replica(), "d", MemoryStorage(), send=send) as server:
+        rig.servers["d"] = server
+        await rig.servers[rig.leader].add_server("d")
+        assert await run_with(server, DEFAULT_LIMITS) == UNLIMITED
+
+
+def test_a_restored_store_gets_no_defaults():
+    async def main():
+        options = {"send": print, "initial": ["a"]}
+        async with RaftDriver(kv.Replica(), "a", MemoryStorage(), **options) as old:
+            assert await run_with(old, None) == UNLIMITED
+            data = await old.backup()
+        new = RaftDriver(kv.Replica(), "a", MemoryStorage(), backup=lambda: data, **options)
+        async with new:
+            assert await run_with(new, DEFAULT_LIMITS) == UNLIMITED
+
+    run_virtually(main)
+
+
+@on_a_new_cluster
+async def test_an_early_configuration_of_an_existing_store_is_applied_as_it_is(rig):
+    assert await run_with(rig.servers["a"], DEFAULT_LIMITS) == DEFAULTS
+    async with shoal.DriverCoordinator(server := await restart(rig)) as store:
+        assert await store.execute(kv.Configure(kv.Config()))
+    assert await limits_of(server) == ((None, 256 << 20), None, False)
