@@ -19,12 +19,12 @@ PEM = serialization.Encoding.PEM
 class Authority:
     """Signs certificates, and writes them to files."""
 
-    def __init__(self, directory: Path, parent: Authority | None = None) -> None:
+    def __init__(self, directory: Path, parent: Authority | None = None, serial=1) -> None:
         self.directory = directory
         self.key = ec.generate_private_key(ec.SECP256R1())
         common_name = directory.name if parent else "authority"
         self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
-        signed = (parent or self).sign(self.name, self.key, is_authority=True)
+        signed = (parent or self).sign(self.name, self.key, is_authority=True, serial=serial)
         self.file = self.write("ca.crt", signed)
 
     def write(self, name: str, data: bytes) -> str:
@@ -39,11 +39,12 @@ class Authority:
         is_authority=False,
         days=1,
         purposes=(),
+        serial=1,
     ) -> bytes:
         now = datetime.now(UTC)
         names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
         builder = x509.CertificateBuilder(
-            self.name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(days)
+            self.name, name, key.public_key(), serial, now - timedelta(1), now + timedelta(days)
         )
         builder = builder.add_extension(names, critical=False)
         builder = builder.add_extension(

@@ -5,12 +5,14 @@ import os
 import re
 from base64 import encodebytes
 from datetime import UTC, datetime, timedelta
+from itertools import combinations, pairwise
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric.ec import ECDSA
 
 from shoal.errors import CannotStart
 from shoal.etcd.web import revocation
@@ -98,7 +100,7 @@ def test_each_list_in_the_file_applies(port, save, caplog):
         (lambda ca: b"", "no complete revocation list"),
         (lambda ca: crl(ca)[:-40], "no complete revocation list"),
         (certificate, "no complete revocation list"),
-        (lambda ca: crl(ca).replace(b"\nMI", b"\nAA", 1), "damaged"),
+        (lambda ca: crl(ca).replace(b"\nMI", b"\nAA", 1), "not valid PEM"),
         (lambda ca: crl(ca) + crl(ca, 2)[:-40], "not valid PEM"),
         (lambda ca: crl(ca) + b"\n" + BOM + crl(ca, 2), "only 1 of the 2"),
         (lambda ca: crl(ca) + b"  " + crl(ca, 2), "only 1 of the 2"),
@@ -112,10 +114,9 @@ def test_an_issuer_in_latin_1_is_accepted(port, caplog):
     der = crl(port.other, days=(-2, -1), encoding=serialization.Encoding.DER)
     der = der.replace(b"\x0c\x05other", b"\x14\x05\xf6ther")  # UTF8String to T61String
     latin = b"-----BEGIN X509 CRL-----\n%s-----END X509 CRL-----\n" % encodebytes(der)
-    port.start(crl(port.a) + latin)
+    port.start(latin)
 
-    assert port.refusal(port.a) == ""
-    assert "list of 'a CA with an unreadable name' expired" in caplog.text
+    assert "list of 'CN=\xf6ther' expired" in caplog.text
 
 
 @pytest.mark.skipif(not Path("/dev/fd").is_dir(), reason="needs /dev/fd")
@@ -144,17 +145,76 @@ def test_a_certificate_in_the_file_never_becomes_trusted(port, caplog):
     assert f"{port.file}: the file contains a certificate" in warning
 
 
-def test_only_the_list_of_the_clients_own_ca_counts(port):
-    port.trusted = port.root.file
-    port.start(crl(port.root, SERIAL) + crl(port.a))
-    refusals = []
-    for authority in port.a, port.b:
-        files = authority.issue("client")
-        with Path(files["cert_file"]).open("ab") as chain:
-            chain.write(certificate(authority))
-        refusals.append(handshake(port.context, files))
+class Chain(Port):
+    """The CAs `root`, `middle` and `last`, of which each has signed the next."""
 
-    assert refusals == ["", "unable to get certificate CRL"]
+    NAMES = "root", "middle", "last"
+
+    def __init__(self, folder):
+        self.root, self.file = Authority(folder), folder / "revoked"
+        for serial, (parent, name) in enumerate(pairwise(self.NAMES), 2):
+            (folder / name).mkdir()
+            setattr(self, name, Authority(folder / name, getattr(self, parent), serial))
+        self.a = self.root
+        self.client = self.last.issue("client")
+        with Path(self.client["cert_file"]).open("ab") as file:
+            file.write(certificate(self.last) + certificate(self.middle))
+
+    def trust(self, names):
+        data = b"".join(certificate(getattr(self, name)) for name in names)
+        self.trusted = self.root.write("trusted", data)
+
+    def lists(self, names, revoking=""):
+        """The CA `revoking` revokes the next certificate of the client's chain."""
+        serial = {"root": [2], "middle": [3], "last": [SERIAL]}
+        return b"".join(crl(getattr(self, it), *serial[it] * (it == revoking)) for it in names)
+
+    def outcome(self, data):
+        try:
+            self.start(data)
+        except CannotStart:
+            return "no start"
+        return handshake(self.context, self.client)
+
+
+SUBSETS = [each for size in (1, 2, 3) for each in combinations(Chain.NAMES, size)]
+
+
+@pytest.mark.parametrize("trusted", SUBSETS, ids="+".join)
+def test_no_arrangement_of_the_files_admits_a_revoked_chain(tmp_path, trusted):
+    chain = Chain(tmp_path)
+    chain.trust(trusted)
+    for listed in SUBSETS:
+        for name in listed:
+            assert chain.outcome(chain.lists(listed, name)), (listed, name)
+
+    assert chain.outcome(chain.lists(["last"])) == ""
+    if trusted == Chain.NAMES[: len(trusted)]:  # the root, and no gap below it
+        assert chain.outcome(chain.lists(Chain.NAMES)) == ""
+        for name in Chain.NAMES:
+            assert chain.outcome(chain.lists(Chain.NAMES, name)) == "certificate revoked"
+
+
+@pytest.mark.parametrize(
+    ("trusted", "advice"),
+    [
+        ("root", "add the list of 'CN=authority' to this file"),
+        ("last", "add the CAs above 'CN=last' to --trusted-ca-file"),
+    ],
+)
+def test_files_that_cannot_be_enforced_stop_the_start_or_refuse_clients(
+    tmp_path, caplog, trusted, advice
+):
+    chain = Chain(tmp_path)
+    chain.trust([trusted])
+    revoking = chain.lists(["middle", "last"], "middle")
+    assert advice in chain.error(revoking)
+
+    assert chain.outcome(chain.lists(["last"])) == ""
+    chain.save(revoking)
+
+    assert handshake(chain.context, chain.client)
+    assert advice in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -194,8 +254,31 @@ def test_a_list_that_expires_later_is_reported_until_it_is_replaced(port, caplog
     assert warnings_after(2 * day) == 3
 
 
-def test_dates_do_not_matter_without_a_trusted_ca(port, caplog):
+def test_a_list_needs_a_trusted_ca(port):
     port.trusted = ""
-    port.start(crl(port.a, days=(-2, -1)))
+    with pytest.raises(CannotStart, match="--client-crl-file needs --trusted-ca-file"):
+        port.start(crl(port.a))
 
-    assert not caplog.records
+
+def der(tag, *parts):
+    size = len(body := b"".join(parts))
+    return bytes([tag, size] if size < 128 else [tag, 0x81, size]) + body
+
+
+@pytest.mark.parametrize(
+    ("version", "parameters", "name"),
+    [(b"\2\1\1", b"\5\0", b"\x0c\1a"), (b"\2\1\0", b"", b"\x0c\1a"), (b"", b"", b"\x13\1A")],
+    ids=["NULL parameters", "explicit version 1", "another spelling of the issuer"],
+)
+def test_a_list_that_only_openssl_tolerates_applies(port, version, parameters, name):
+    algorithm = der(0x30, bytes.fromhex("06082a8648ce3d040302"), parameters)
+    issuer = port.a.name.public_bytes().replace(b"\x0c\1a", name)
+    days = (datetime.now(UTC) + timedelta(each) for each in (-1, 1))
+    start, end = (der(0x17, f"{day:%y%m%d%H%M%SZ}".encode()) for day in days)
+    revoked = der(0x30, der(0x30, der(2, bytes([SERIAL])), start))
+    signed = der(0x30, version, algorithm, issuer, start, end, revoked)
+    signature = port.a.key.sign(signed, ECDSA(hashes.SHA256()))
+    whole = encodebytes(der(0x30, signed, algorithm, der(3, b"\0", signature)))
+    port.start(b"-----BEGIN X509 CRL-----\n%s-----END X509 CRL-----\n" % whole + crl(port.b))
+
+    assert (port.refusal(port.a), port.refusal(port.b)) == ("certificate revoked", "")
