@@ -7,6 +7,7 @@ import logging
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -16,6 +17,7 @@ from aiohttp import web
 import raft
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from shoal.errors import CannotStart
+from shoal.etcd.cluster_token import ClusterToken
 from shoal.etcd.gossip import agree_on_key, known_key
 from shoal.etcd.services.backend import Backend, EtcdNode
 from shoal.etcd.services.cluster import (
@@ -104,7 +106,9 @@ class Server(FrontendServer):
         is_encrypted = any(url.is_encrypted for url, _ in (*clients, *http_only, *pages_only))
         tls = tls_context(settings) if is_encrypted else None
         key = None if settings.jwt is None else SigningKey(settings.jwt)
-        self.node = await self._stack.enter_async_context(self._make_node(await self._key()))
+        token = ClusterToken(settings)
+        node = self._make_node(await self._key(), token)
+        self.node = await self._stack.enter_async_context(node)
         backend = Backend(self.node, settings)
         if settings.jwt is not None and key is not None:
             backend.tokens = WebTokens(lambda: backend.users, settings.jwt.ttl, key)
@@ -125,6 +129,7 @@ class Server(FrontendServer):
         await serve(pages_only, {}, {})
         # Clients are served once this server has everything that other servers have acknowledged.
         await backend.until_ready()
+        self._begin(token.settle(node, self._url_tags()))
         await self.node.wait_for_activation()
         await restore(backend, settings.data_dir, self._report)
         cluster = Cluster(backend)
@@ -194,7 +199,13 @@ class Server(FrontendServer):
                 known = await agree_on_key(self.settings, own)
         return known
 
-    def _make_node(self, key: bytes | None) -> EtcdNode:
+    def _url_tags(self) -> dict[str, str]:
+        return {
+            CLIENT_TAG: _announced(self.settings.advertise_client_urls, self.addresses),
+            PEER_TAG: _announced(self.settings.initial_advertise_peer_urls, []),
+        }
+
+    def _make_node(self, key: bytes | None, token: ClusterToken) -> EtcdNode:
         settings = self.settings
         node = EtcdNode(
             settings.name,
@@ -204,10 +215,7 @@ class Server(FrontendServer):
             advertise=own_place(settings.initial_advertise_peer_urls[0]),
             join=settings.peers,
             expect=settings.founders,
-            tags={
-                CLIENT_TAG: _announced(settings.advertise_client_urls, self.addresses),
-                PEER_TAG: _announced(settings.initial_advertise_peer_urls, []),
-            },
+            tags=self._url_tags() | token.tags,
             key=key,
             tls=settings.peer_tls,
             timeout=REQUEST_TIMEOUT + 2 * settings.election_timeout / 1000,
@@ -218,6 +226,7 @@ class Server(FrontendServer):
                 payload_size_max=max(8 << 20, settings.max_request_bytes + 2 * GRPC_OVERHEAD),
             ),
         )
+        node.admits = partial(token.admits, node)
         node.core.compact_every = settings.snapshot_count
         return node
 

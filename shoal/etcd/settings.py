@@ -89,6 +89,7 @@ class Settings:
             for unencrypted connections.
         is_new: True if the initial members bootstrap a new cluster; False if this server joins an
             existing cluster.
+        cluster_token: The value of `--initial-cluster-token`; "" if it is not given.
         jwt: The options of `--auth-token jwt`; None for simple tokens.
         corrupt_check_time: Seconds between two corruption checks, which compare checksums of the
             servers' key-value data; 0 disables the checks.
@@ -110,6 +111,7 @@ class Settings:
     advertise_client_urls: tuple[Url, ...]
     initial_cluster: Mapping[str, tuple[Url, ...]]
     is_new: bool
+    cluster_token: str
     heartbeat_interval: int
     election_timeout: int
     snapshot_count: int
@@ -205,6 +207,7 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
         advertise_client_urls=read_urls("advertise-client-urls", texts["advertise-client-urls"]),
         initial_cluster=cluster,
         is_new=texts["initial-cluster-state"] == "new",
+        cluster_token=texts["initial-cluster-token"],
         heartbeat_interval=_number(texts, "heartbeat-interval", 1),
         election_timeout=_number(texts, "election-timeout", 1),
         snapshot_count=_number_or_default(texts, "snapshot-count"),

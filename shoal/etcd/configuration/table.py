@@ -81,9 +81,12 @@ _WORKS: Final = {
         "only omits the CORS headers"
     ): "cors=*",
     (
-        "the file must be in PEM format, with a current list from each CA that issues client "
-        "certificates; the revocation of an intermediate CA has no effect"
+        "the file must be in PEM format, with a current list from each CA between a client and "
+        "its root; it needs `trusted-ca-file`"
     ): "client-crl-file",
+    (
+        "a server with `initial-cluster-state=existing` and no token takes that of its cluster"
+    ): "initial-cluster-token",
     "a value above 60 MiB is reduced to 60 MiB": "max-request-bytes=1572864",
     "the default is 10,000 streams per connection": "max-concurrent-streams=10000",
     (
@@ -112,9 +115,6 @@ _WORKS: Final = {
 }
 
 _NO_EFFECT: Final = {
-    "each cluster generates a random ID and rejects the servers of other clusters": (
-        "initial-cluster-token"
-    ),
     (
         "the Raft log is always in the data directory, and the server keeps only the files needed "
         "for recovery"

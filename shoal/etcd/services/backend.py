@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from hashlib import blake2b
 from typing import Any, Final
@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from memberlist import Node
 from shoal import timeouts
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.errors import ShoalError
@@ -57,6 +58,12 @@ class EtcdNode(KeyedNode):
 
     replica = EtcdReplica
     copy: EtcdReplica
+    #: Returns whether to gossip with a member.
+    admits: Callable[[Node], bool]
+
+    def gossip_options(self, keys: tuple[bytes, ...]) -> dict[str, Any]:
+        """Also filter the members."""
+        return super().gossip_options(keys) | {"accept": self.admits}
 
 
 class Backend:
