@@ -137,6 +137,20 @@ def test_two_emptied_servers_elect_the_one_with_the_data():
     assert all(servers.applied[name][-1][1] == b"paid" for name in "abc")
 
 
+def test_an_emptied_server_waits_for_nobody_once_it_hears_a_leader():
+    servers = Doubting(*"abc")
+    servers.elect("a")
+    servers.isolate("c")
+    servers.start("c", founded(servers.configuration))
+    servers.advance(10)
+    assert servers.awaited("c") == ["a", "b"]
+
+    servers.heal()
+    servers.advance(1)
+
+    assert (servers["c"].leader, servers.awaited("c")) == ("a", [])
+
+
 def test_a_voter_that_keeps_refusing_is_named():
     servers = Doubting(*"abc")
     servers["c"]._core.regressed = True
