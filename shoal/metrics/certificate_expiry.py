@@ -5,8 +5,8 @@ from __future__ import annotations
 import ssl
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from math import inf
 from typing import Any, Final
 
@@ -32,6 +32,27 @@ def expiry_times(context: ssl.SSLContext | None, labels: tuple[str, str]) -> dic
     return {label: min(each) for label, each in found if each}
 
 
+class Expiries:
+    """The certificates that one server uses at present."""
+
+    def __init__(self) -> None:
+        self._sources: list[Callable[[], dict[str, float]]] = []
+
+    @contextmanager
+    def include(self, times: Callable[[], dict[str, float]]) -> Iterator[None]:
+        """Export the result of `times` during the block."""
+        self._sources.append(times)
+        try:
+            yield
+        finally:
+            self._sources.remove(times)
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metric. If two ports have the same label, the earlier time counts."""
+        found = [item for times in self._sources for item in times().items()]
+        return expiry_gauge(dict(sorted(found, reverse=True)))
+
+
 class Visitors:
     """The certificates of a port's clients, which the server sees only in their handshakes."""
 
@@ -44,7 +65,7 @@ class Visitors:
         from cryptography import x509  # noqa: PLC0415 - slow to import
 
         expiry = inf
-        with suppress(ValueError):  # OpenSSL accepts more encodings.
+        with suppress(ValueError, x509.InvalidVersion):  # OpenSSL accepts more encodings.
             expiry = x509.load_der_x509_certificate(certificate).not_valid_after_utc.timestamp()
         self._connected[expiry] += 1
         return expiry

@@ -92,6 +92,19 @@ class Connection(asyncio.Protocol, asyncio.Transport):
         self._expiry = inf  # of the client's certificate
         self._is_refused = False
         self._timer: asyncio.Handle | None = None
+        self._head_timer: asyncio.Handle | None = None  # while a request's headers arrive
+
+    def begin_request(self) -> None:
+        self.idle_since = inf
+        self._cancel_head_timer()
+
+    def end_request(self) -> None:
+        self.idle_since = time.monotonic()
+
+    def _cancel_head_timer(self) -> None:
+        if self._head_timer is not None:
+            self._head_timer.cancel()
+            self._head_timer = None
 
     # --- the socket's protocol
 
@@ -107,6 +120,8 @@ class Connection(asyncio.Protocol, asyncio.Transport):
         if self._tls is not None:
             data = self._decrypt(self._tls, data)
         if self._http is not None:
+            if self.idle_since < inf and data and self._head_timer is None:
+                self._head_timer = asyncio.get_running_loop().call_later(STALL, self.abort)
             self._http.data_received(data)
         elif self._tls is None:
             if not self._hello:
@@ -120,6 +135,7 @@ class Connection(asyncio.Protocol, asyncio.Transport):
         self._owner.open.remove(self)
         self._owner.visitors.leave(self._expiry)
         self._after_stall(None)
+        self._cancel_head_timer()
         http, self._http, self._tls, self._hello = self._http, None, None, b""
         if http is not None:
             http.connection_lost(exc)

@@ -68,6 +68,7 @@ class _Link:
         self.transports: set[asyncio.Transport] = set()
         self.dials: set[asyncio.Task[Exception | None]] = set()
         self.paused_until = -inf  # when the latest dial begins
+        self.silent_since = inf  # the first call since the last response
 
     def is_open(self) -> bool:
         return any(not each.is_closing() for each in self.transports)
@@ -167,6 +168,7 @@ class Pool(Collection[str]):
             self._on_failure(str(error))
             raise
         self.current, self._failures, self._failing_since = name, 0, inf
+        self._link_of(name).silent_since = inf
         return Response(response.status, body)
 
     async def close(self, calls: list[asyncio.Task[Any]]) -> None:
@@ -219,10 +221,16 @@ class Pool(Collection[str]):
             async with timeouts.timeout(timeout.connect):
                 if not link.is_open():
                     await self._await_dial(link, connect)
-                connection = await connect(_DIAL)
+                # After a silence, the idle connections probably lead to the same dead server.
+                is_silent = time.monotonic() >= link.silent_since + 0.9 * self._retry_timeout
+                suspects = set(link.transports) if is_silent else ()
+                while (connection := await connect(_DIAL)).transport in suspects:
+                    connection.transport.abort()
+                    connection.close()
         except (aiohttp.ClientError, OSError) as error:
             raise _NotSent(str(error) or self._still_connecting()) from None
         link.add(connection.transport)
+        link.silent_since = min(inf if is_silent else link.silent_since, time.monotonic())
         return connection
 
     async def _await_dial(self, link: _Link, connect: Any) -> None:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import ExitStack
-from math import inf
 from typing import Any, cast
 
 from aiohttp import web
@@ -38,11 +36,11 @@ class Routes:
             connection = cast("connections.Connection | None", request.transport)
             if connection is None:  # The client has left.
                 raise web.HTTPServiceUnavailable
-            connection.idle_since = inf
+            connection.begin_request()
             try:
                 response = await handler(request)
             finally:
-                connection.idle_since = time.monotonic()
+                connection.end_request()
             if self._availability.ends(connection.opened_at):
                 response.force_close()
             return response

@@ -97,6 +97,9 @@ async def serve_clients(
     ]
     async with AsyncExitStack() as stack:
         stack.push_async_callback(_close, acceptors, runner, connections, tasks)
+        if certificates is not None:
+            times = partial(_expiries, certificates, connections)
+            stack.enter_context(server._expiries.include(times))  # noqa: SLF001
         found = await asyncio.get_running_loop().getaddrinfo(
             host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )

@@ -17,6 +17,7 @@ from shoal.drivers.raft_common.descriptors import DescriptorWait
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_common.workers import Mailbox, Worker
+from shoal.metrics.certificate_expiry import Expiries
 
 
 class BaseRunner(ABC):
@@ -165,6 +166,7 @@ class BaseDriver(ABC, Generic[_R]):
         self._is_open = False  # whether requests are accepted
         self._is_leaving = False  # whether `stop` was called
         self._stopping = asyncio.Lock()
+        self._expiries = Expiries()  # of the certificates of its transport and its clients' port
 
     def __repr__(self) -> str:
         runner = self._runner

@@ -6,7 +6,8 @@ import ssl
 
 from memberlist import Keyring
 from raft.arguments import check_type
-from shoal.net.certificates import Certificates, Files, KeyCertificates, read_tls
+from shoal.metrics.certificate_expiry import PEERS, expiry_times
+from shoal.net.certificates import Files, KeyCertificates, Pair, read_tls
 from shoal.net.tls import TlsStream
 
 
@@ -29,7 +30,7 @@ class Security:
             )
         self.mode = "plaintext"
         self._keyring = keyring
-        self._certificates: Certificates | None = None
+        self._certificates: Pair | None = None
         if keyring is not None:
             check_type(keyring, Keyring, "keyring")
             if not keyring:
@@ -55,6 +56,11 @@ class Security:
         if self._keyring is None:
             return "each server needs a valid certificate from the same CA, also for clientAuth"
         return "each server's first key must be in the other's keyring"
+
+    def expiries(self) -> dict[str, float]:
+        """Return when the operator's certificates expire."""
+        given = self._certificates if self.mode == "tls" else None
+        return expiry_times(given and given.contexts()[0], PEERS)
 
     def stream(self, *, accepts: bool) -> TlsStream | None:
         if self._certificates is None:

@@ -125,7 +125,8 @@ class TcpTransport:
         try:
             await listener.open(address, self._resolver)
             try:
-                yield
+                with server._expiries.include(self._security.expiries):  # noqa: SLF001
+                    yield
             finally:
                 with timeouts.shield_from_anyio():
                     await finish(server, self._flush)

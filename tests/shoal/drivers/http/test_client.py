@@ -93,6 +93,19 @@ async def test_a_server_that_never_shakes_hands_is_left(method, is_lone, tmp_pat
         assert kv.decode_result(await getattr(client, method)(READ)).entry is None
 
 
+@pytest.mark.parametrize("method", ["query", "submit"])
+@on_loop
+async def test_a_dead_server_behind_a_balancer_costs_one_retry_timeout(method):
+    async with Cluster(names="abc") as cluster:
+        target, dead = "a", cluster.servers["a"]
+        url = await cluster.relay(lambda: asyncio.sleep(0, target))
+        client = await cluster.client([url], retry_timeout=0.3, request_timeout=3)
+        await client.submit(COUNT)
+        await asyncio.gather(*(client.query(READ) for _ in range(16)))
+        target, dead.query, dead.execute = "b", hang, hang
+        assert visits(await getattr(client, method)(READ)) == 1
+
+
 @on_loop
 async def test_a_client_keeps_its_place_in_a_slow_servers_queue(tmp_path, handshakes):
     async def choose():

@@ -173,6 +173,18 @@ async def test_a_handshake_that_does_not_finish_ends(sent, tmp_path, opened):
         await until(lambda: not opened(), timeout=5)
 
 
+@pytest.mark.usefixtures("impatient")
+@on_loop
+async def test_stalled_headers_end_but_an_idle_connection_stays():
+    async with Cluster() as cluster:
+        reader, writer = await cluster.connect()
+        for _ in range(2):
+            writer.write(head("/query", len(READ)) + READ)
+            await asyncio.sleep(0.4)
+        writer.write(b"POST /query HT")
+        assert (await asyncio.wait_for(read_to_end(reader), 5)).count(b" 200 ") == 2
+
+
 @on_loop
 async def test_malformed_requests_cause_one_warning(caplog):
     async with Cluster() as cluster:

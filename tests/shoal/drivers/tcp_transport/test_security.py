@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import shutil
 import ssl
 import tempfile
@@ -237,3 +238,11 @@ async def test_a_certificate_only_for_servers_gets_the_advice_on_both_sides(clus
     assert not b.received
     for name in "ab":
         assert warnings(caplog, name)[0].endswith("also for clientAuth")
+
+
+@pytest.mark.slow
+@virtual
+async def test_the_server_exports_when_the_operators_certificates_expire(cluster, files):
+    for options, labels in ({"tls": files["good"]}, ["ca", "own"]), (keyed(), []):
+        async with running("a", **options) as transport, transport.server as server:
+            assert sorted(re.findall(r'certificate="(\w+)"', server.metrics())) == labels
