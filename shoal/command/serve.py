@@ -19,6 +19,7 @@ from shoal.net.addresses import format_address
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
 from shoal.node.readiness import why_not_ready
+from shoal.platforms import allow_many_files
 from shoal.process.arguments import Parser, byte_size, natural, seconds, secrets, text, utf8
 from shoal.process.garbage import collect_less_often, return_large_blocks
 from shoal.process.logs import printed_log
@@ -69,6 +70,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     except ValueError as error:
         parser.error(with_flags(str(error)))
     with printed_log(options.log_level.upper()):
+        allow_many_files()
         collect_less_often()
         return_large_blocks()
         return run(serve(node, port))

@@ -14,7 +14,7 @@ from typing import Any
 
 from memberlist import Address
 from shoal import timeouts
-from shoal.net.listeners import Acceptor, Listeners, streams
+from shoal.net.listeners import Acceptor, Listeners, RareWarnings, streams
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, RpcSession
 
@@ -96,6 +96,8 @@ class RpcServer:
         self._key = key
         self._execute = execute
         self._journal = journal
+        self._warn = partial(journal.warn, "agent.ipc")
+        self._warnings = RareWarnings(self._warn)
         self._server: Listeners | None = None
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -106,8 +108,7 @@ class RpcServer:
         Raises:
             OSError: The address can't be bound.
         """
-        warn = partial(self._journal.warn, "agent.ipc")
-        make = partial(Acceptor, factory=streams(self._accept), warn=warn, batch=100)
+        make = partial(Acceptor, factory=streams(self._accept), warn=self._warn, batch=100)
         self._server = await Listeners.open(*address, make)
         host, port = self._server.sockets[0].getsockname()[:2]
         return host, port
@@ -131,9 +132,8 @@ class RpcServer:
             return
         peer = writer.get_extra_info("peername")
         if peer is None or len(self.clients) >= CLIENTS_MAX:
-            self._journal.warn(
-                "agent.ipc", "Too many clients" if peer else "Client disconnected immediately"
-            )
+            cause = "Too many clients" if peer else "Client disconnected immediately"
+            self._warnings.report(cause, cause)
             writer.close()
             return
         client = Client(RpcSession(self._key), writer, f"{peer[0]}:{peer[1]}")

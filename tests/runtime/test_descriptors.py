@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.node.wire.messages import Hello, encode_hello
+from shoal.serf.rpc import CLIENTS_MAX
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
@@ -129,3 +130,13 @@ def test_consul_closes_idle_connections_for_a_new_client(command, tmp_path):
         client.settimeout(8)  # less than the time after which idle connections end anyway
         client.sendall(query)
         assert client.recv(1)
+
+
+def test_the_agent_warns_once_of_too_many_clients(tmp_path):
+    with limited(agent, tmp_path) as server:
+        resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (1024, 1024))
+        clients = [server.connect() for _ in range(CLIENTS_MAX + 20)]
+
+        assert clients[-1].recv(1) == b""
+        wait_until(lambda: "Too many clients" in server.log())
+        assert server.log().count("Too many clients") == 1

@@ -16,6 +16,7 @@ import dns.rdatatype
 
 from shoal.consul.rules.dns_answers import Record
 from shoal.consul.rules.dns_config import split_recursor
+from shoal.platforms import files_max
 
 
 class Recursion:
@@ -29,6 +30,7 @@ class Recursion:
     def __init__(self, servers: Sequence[str], timeout: float) -> None:
         self._servers = [split_recursor(server) for server in servers]
         self._timeout = timeout
+        self._open = 0
 
     def __bool__(self) -> bool:
         return bool(self._servers)
@@ -38,8 +40,19 @@ class Recursion:
     ) -> dns.message.Message | None:
         """Query the recursors in order, and return the first NOERROR or NXDOMAIN response.
 
-        Return None if no recursor sends such a response.
+        Return None if no recursor sends such a response, or if too many queries are pending.
         """
+        if self._open >= files_max() // 8:  # Each has a socket, and the server's files need some.
+            return None
+        self._open += 1
+        try:
+            return await self._ask(message, is_tcp=is_tcp)
+        finally:
+            self._open -= 1
+
+    async def _ask(
+        self, message: dns.message.Message, *, is_tcp: bool
+    ) -> dns.message.Message | None:
         for host, port in self._servers:
             try:
                 ask = dns.asyncquery.tcp if is_tcp else dns.asyncquery.udp

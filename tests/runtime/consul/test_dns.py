@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from contextlib import ExitStack
 from itertools import product
@@ -18,6 +19,7 @@ import dns.rcode
 import dns.rdatatype
 import pytest
 
+from shoal.consul.dns import recursion
 from shoal.consul.dns import server as dns_server
 from shoal.consul.dns.messages import read_question, refuse, write_answer
 from shoal.consul.rules.dns_answers import (
@@ -388,3 +390,22 @@ def test_dns_reads_with_its_own_token(*, allow_stale: bool) -> None:
             question = dns.message.make_query(f"{name}.{kind}.consul.", "A")
             told = dns.query.udp(question, host, port=port, timeout=60)
             assert bool(told.answer) == (name == "public")
+
+
+def test_a_silent_recursor_cannot_use_up_the_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        recursors = recursion.Recursion([f"127.0.0.1:{silent.getsockname()[1]}"], 60)
+        for _ in range(2):
+            question = dns.message.make_query("a.test.", "A")
+            tasks = [asyncio.create_task(recursors.ask(question)) for _ in range(5)]
+            await asyncio.sleep(0)
+            assert [task.done() for task in tasks] == [False, False, True, True, True]
+            await asyncio.sleep(0.01)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    monkeypatch.setattr(recursion, "files_max", lambda: 16)
+    with socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        asyncio.run(main())
