@@ -1,8 +1,8 @@
 """Drivers, which run a state machine on an event loop or on threads.
 
-`RaftDriver` runs a replicated application on asyncio, and `RaftClient` calls it from outside the
-cluster. `TcpTransport` or `CallTransport` carries its messages, and `GossipDiscovery` finds its
-servers. `GroupsDriver` runs many Raft groups on one host.
+`RaftDriver` runs a replicated application on asyncio. `TcpTransport` or `CallTransport` carries its
+messages, and `GossipDiscovery` finds its servers. Clients outside the cluster use the module
+`http`, or `RaftClient` on another channel. `GroupsDriver` runs many Raft groups on one host.
 `asyncio_driver`, `selectors_driver` and `threads_driver` run a gossip state machine on UDP and TCP.
 A gossip driver of your own can reuse their `resolver`, which looks up host names, and `shared`,
 which binds the sockets.

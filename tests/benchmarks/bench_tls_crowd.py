@@ -17,7 +17,8 @@ start at once. Then all servers are killed, and start again after 2 s. The colum
     others       the share of the two cores that other programs took; above a few percent, the
                  times are too long
 
-In `rates`, the callers share one client. Both parts check the stored values in the end.
+In `rates`, the callers share one client. A rate is the mean of three clients, one for each server.
+Both parts check the stored values in the end.
 
 It needs Linux, two idle cores, and a network namespace of its own, whose connections it counts:
 `unshare -rn sh -c 'ip link set lo up; python -m ...'`. All servers share the first core, so each is
@@ -257,7 +258,7 @@ def main():
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
     parser.add_argument("--clients", type=int, default=2000)
     parser.add_argument("--limit", type=int, default=60, help="the longest recovery, in seconds")
-    parser.add_argument("--seconds", type=int, default=3, help="for each rate")
+    parser.add_argument("--seconds", type=int, default=2, help="for each rate and server")
     options = parser.parse_args()
     if len(os.sched_getaffinity(0)) < 2 or not {*options.parts} <= {"crowd", "rates"}:
         parser.error("it needs two cores, and has the parts `crowd` and `rates`")

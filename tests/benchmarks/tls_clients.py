@@ -17,6 +17,7 @@ import time
 from asyncio import sslproto
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from statistics import fmean
 
 import kvstore as kv
 from raft.sessions import CommandFailed
@@ -87,7 +88,7 @@ class Etcd:
         from shoal.etcd_api import pb  # noqa: PLC0415
 
         self.pb, self.error = pb, grpc.RpcError
-        addresses = [url.removeprefix("https://") for url in random.sample([*urls.values()], 3)]
+        addresses = [url.removeprefix("https://") for url in random.sample([*urls.values()], len(urls))]
         authority, certificate, key = (Path(name).read_bytes() for name in FILES)
         secrets = grpc.ssl_channel_credentials(authority, key, certificate)
         options = [
@@ -165,7 +166,7 @@ async def crowd(connect, size):
     print(json.dumps(sum(await asyncio.gather(*map(is_wrong, range(size))))), flush=True)
 
 
-async def rate(connect, work, callers, size, seconds):
+async def rate(client, work, callers, size, seconds):
     async def repeat(key, end):
         done = 0
         while time.monotonic() < end:
@@ -183,18 +184,18 @@ async def rate(connect, work, callers, size, seconds):
         counts = await asyncio.gather(*(repeat(key, began + seconds) for key in keys))
         return counts, time.monotonic() - began
 
-    client, value = connect(), random.randbytes(size)
+    value = random.randbytes(size)
     keys = [f"{work}/{callers}/{size}/{time.time_ns()}/{n}" for n in range(callers)]
     if work == "get":
         await asyncio.gather(*(client.put(key, value) for key in keys))
-    warming, _ = await run(keys, 0.5)
+    warming, _ = await run(keys, 0.3)
     counts, elapsed = await run(keys, seconds)
     for key, before, count in zip(keys, warming, counts, strict=True):
         if work == "count":
             assert await client.counted(key) == before + count, "a key has a wrong count"
         elif work == "put":
             assert await client.get(key) == value[:-8] + count.to_bytes(8)
-    print(json.dumps(sum(counts) / elapsed), flush=True)
+    return sum(counts) / elapsed
 
 
 async def main(system, urls, mode, *arguments):
@@ -206,7 +207,8 @@ async def main(system, urls, mode, *arguments):
             await crowd(lambda: kind(urls, stack), int(arguments[0]))
         else:
             work, *numbers = arguments
-            await rate(lambda: kind(urls, stack), work, *map(int, numbers))
+            clients = [kind({name: url}, stack) for name, url in urls.items()]
+            print(fmean([await rate(each, work, *map(int, numbers)) for each in clients]), flush=True)
 
 
 if __name__ == "__main__":
