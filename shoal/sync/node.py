@@ -28,9 +28,9 @@ _T = TypeVar("_T")
 class Node(MemberMethods[node.Node], Coordinator[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
-    A `with node.lock(...)` block is not interrupted when its lock is lost. Before each job in
-    it, check `node.transact(when=[shoal.txn.holding(hold)]) and hold.is_held`. If the lock was
-    lost, exiting the block raises `LockLost`, unless the block has raised another exception.
+    A `with node.lock(...)` block is not interrupted when its lock is lost. Exiting the block then
+    raises `LockLost`, unless the block has raised another exception. For repeated jobs, use
+    `Lock.work`, which confirms the hold before each.
 
     Example:
         ```python
