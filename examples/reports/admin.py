@@ -1,37 +1,73 @@
 """The operator's commands, as HTTP on a Unix socket in the log's directory."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import attrs
 from aiohttp import web
 
+import kvstore as kv
+import shoal
+from raft.statemachine import check_backup
 from shoal.drivers import GossipDiscovery, RaftDriver, RequestError
+
+
+async def list_locks(store: shoal.DriverCoordinator) -> dict[str, list[dict[str, str]]]:
+    return {
+        name: [{"kind": it.kind, "state": it.state, "session": it.session} for it in contenders]
+        for name, contenders in (await store.contenders()).items()
+    }
+
+
+async def list_keys(store: shoal.DriverCoordinator, request: web.BaseRequest) -> dict[str, object]:
+    prefix, after = request.query.get("prefix", ""), request.query.get("after")
+    page = await store.read(kv.Keys(prefix, separator="", limit=1000, after=after))
+    if not isinstance(page, kv.KeysOk):
+        raise web.HTTPBadRequest(text=f"{page}\n")
+    return {"keys": page.names, "next": page.next}
 
 
 @asynccontextmanager
 async def serve_admin(
-    server: RaftDriver[Any], gossip: GossipDiscovery, directory: Path
+    server: RaftDriver[Any],
+    gossip: GossipDiscovery,
+    directory: Path,
+    store: shoal.DriverCoordinator | None = None,
 ) -> AsyncIterator[None]:
+    async def run(request: web.BaseRequest) -> web.Response:
+        match [request.method, *request.path.split("/")[1:]]:
+            case "GET", "status":
+                return web.json_response(attrs.asdict(server.status()))
+            case "GET", "locks" if store:
+                return web.json_response(await list_locks(store))
+            case "GET", "keys" if store:
+                return web.json_response(await list_keys(store, request))
+            case "GET", "backup":
+                return web.Response(body=await server.backup(local="local" in request.query))
+            case "POST", "check":
+                await asyncio.to_thread(check_backup, await request.content.read())
+            case "POST", "leader", name:
+                await server.transfer(name)
+            case "POST", "retire":
+                gossip.retire()
+            case "POST", "remove", name:
+                await server.remove_server(name)
+            case "POST", "versions", ("hold" | "release") as action:
+                await server.hold_versions(action == "hold")
+            case _:
+                return web.Response(status=404, text="unknown request\n")
+        return web.Response(text="ok\n")
+
     async def handle(request: web.BaseRequest) -> web.Response:
         try:
-            match [request.method, *request.path.split("/")[1:]]:
-                case "GET", "status":
-                    return web.Response(text=f"{server.status()}\n")
-                case "GET", "backup":
-                    return web.Response(body=await server.backup(local="local" in request.query))
-                case "POST", "retire":
-                    gossip.retire()
-                case "POST", "remove", name:
-                    await server.remove_server(name)
-                case "POST", "versions", ("hold" | "release") as action:
-                    await server.hold_versions(action == "hold")
-                case _:
-                    return web.Response(status=404, text="unknown request\n")
-        except (RequestError, ValueError) as error:
+            return await run(request)
+        except (RequestError, shoal.ShoalError) as error:
             return web.Response(status=503, text=f"{error}\n")
-        return web.Response(text="ok\n")
+        except ValueError as error:
+            return web.Response(status=400, text=f"{error}\n")
 
     runner = web.ServerRunner(web.Server(handle), shutdown_timeout=1)
     await runner.setup()

@@ -2,34 +2,19 @@
 
 import asyncio
 import os
-import ssl
 import sys
 from pathlib import Path
 
-import aiohttp
-
 import kvstore as kv
 from raft.sessions import CommandFailed
-from shoal.drivers import RaftClient
+from shoal.drivers.http import HttpClient
 
-FOLDER = Path(os.getenv("CREDENTIALS_DIRECTORY", ""))
-
-
-def open_session() -> aiohttp.ClientSession:
-    tls = ssl.create_default_context(cafile=(FOLDER / "server.crt").resolve(strict=True))
-    tls.check_hostname = False  # The client trusts this one certificate, at any address.
-    tls.load_cert_chain(FOLDER / "client.crt", FOLDER / "client.key")
-    pool = aiohttp.TCPConnector(ssl=tls, limit=0, limit_per_host=16)
-    return aiohttp.ClientSession(connector=pool)
+SECRETS = Path(os.getenv("CREDENTIALS_DIRECTORY", ""))
+TLS = (SECRETS / "server.crt", SECRETS / "client.crt", SECRETS / "client.key")
 
 
 async def main(urls: dict[str, str]) -> None:
-    async def call(name: str, data: bytes) -> bytes:  # one request, without retries
-        async with http.post(f"{urls[name]}/execute", data=data) as response:
-            response.raise_for_status()
-            return await response.read()
-
-    async with open_session() as http, RaftClient(urls, call) as client:
+    async with HttpClient(urls, tls=TLS) as client:
         try:
             data = await client.submit(kv.encode_command(kv.Increment("visits")))
         except CommandFailed as error:

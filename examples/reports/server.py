@@ -3,8 +3,11 @@
 import argparse
 import asyncio
 import logging
+import multiprocessing
 import os
+import re
 import signal
+from functools import partial
 from pathlib import Path
 
 import kvstore
@@ -14,33 +17,21 @@ import shoal
 import shoal.metrics
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, RaftDriver, TcpTransport
+from shoal.drivers.http import serve_clients
 
 from admin import serve_admin
-from routes import serve_clients
 
 LOGGER = logging.getLogger("reports")
+SECRETS = Path(os.getenv("CREDENTIALS_DIRECTORY", ""))
+TLS = (SECRETS / "client.crt", SECRETS / "server.crt", SECRETS / "server.key")
 
 
-async def work(store: shoal.DriverCoordinator, stopping: asyncio.Event) -> None:
-    while not stopping.is_set():
-        try:
-            async with store.lock("report", ttl=10) as hold:
-                LOGGER.info("report %d begins", hold.fencing)
-                await asyncio.sleep(2)  # your job; run blocking code with `asyncio.to_thread`
-                write = shoal.txn.put("last-report", store.name.encode())
-                if await store.transact(write, when=[shoal.txn.holding(hold)]):
-                    LOGGER.info("report %d is saved", hold.fencing)
-        except shoal.ShoalError as error:  # such as a lost lock, no majority, or the stop
-            LOGGER.warning("no report: %r", error)
-            await asyncio.sleep(1)
-        except (Exception, SystemExit):  # Otherwise, the job would stop each server in turn.
-            LOGGER.exception("the job has failed")
-            await asyncio.sleep(1)
-        except asyncio.CancelledError:
-            if (task := asyncio.current_task()) and task.cancelling():
-                raise
-            LOGGER.exception("the job has awaited a cancelled task")
-            await asyncio.sleep(1)
+async def report(store: shoal.Coordinator, hold: shoal.Hold) -> None:
+    LOGGER.info("report %d begins", hold.fencing)
+    await asyncio.sleep(2)  # your job; run blocking code with `asyncio.to_thread`
+    write = shoal.txn.put("last-report", store.name.encode())
+    if await store.transact(write, when=[shoal.txn.holding(hold)]):
+        LOGGER.info("report %d is saved", hold.fencing)
 
 
 async def main(args: argparse.Namespace, keyring: memberlist.Keyring) -> None:
@@ -64,21 +55,25 @@ async def main(args: argparse.Namespace, keyring: memberlist.Keyring) -> None:
         LogDirectory(directory),
         send=transport.send,
         announce=gossip.announce,
-        expect=0 if args.join else 3,
+        expect=0 if args.join else 1 if args.alone else 3,
         backup=args.restore and args.restore.read_bytes,
     )
-    limits = shoal.StoreLimits(quota=64 << 20)
+    store = shoal.DriverCoordinator(server, limits=shoal.StoreLimits(quota=64 << 20), grace=25)
+
+    def metrics() -> str:
+        return server.metrics() + store.metrics()
+
     async with (
         transport.run(server),
         gossip.run(server),
         server,
-        serve_clients(server, host, port + 3),
-        serve_admin(server, gossip, directory),
-        await shoal.metrics.serve(server.metrics, host, port + 2, missing=server.why_not_ready),
+        serve_clients(server, host, port + 3, tls=TLS),
+        serve_admin(server, gossip, directory, store),
+        await shoal.metrics.serve(metrics, host, port + 2, missing=server.why_not_ready),
         asyncio.TaskGroup() as tasks,
-        shoal.DriverCoordinator(server, limits=limits, grace=25) as store,
+        store,
     ):
-        tasks.create_task(work(store, stopping))
+        tasks.create_task(store.lock("report", ttl=10).work(partial(report, store), interval=2))
         await stopping.wait()
 
 
@@ -87,21 +82,33 @@ def host_and_port(text: str) -> memberlist.Address:
     return host.strip("[]"), int(port)
 
 
-if __name__ == "__main__":
+def parse_arguments() -> tuple[argparse.Namespace, memberlist.Keyring]:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("name")
     parser.add_argument("address", type=host_and_port, help="the IP:PORT to listen on")
-    parser.add_argument("peers", type=host_and_port, nargs="+", help="the servers' HOST:PORT")
+    parser.add_argument("peers", type=host_and_port, nargs="*", help="every server's HOST:PORT")
+    parser.add_argument("--alone", action="store_true", help="one server, for development")
     parser.add_argument("--advertise", type=host_and_port, help="the IP:PORT that the others use")
     parser.add_argument("--directory", type=Path, help="for the log; by default data/NAME")
+    parser.add_argument("--keep-name", action="store_true", help="refuse a second NAME in data/")
     start = parser.add_mutually_exclusive_group()
     start.add_argument("--join", action="store_true", help="never form a new cluster")
     start.add_argument("--restore", type=Path, help="form the new cluster from this backup")
-    args = parser.parse_args()
+    args = parser.parse_intermixed_args()
+    if args.alone == bool(args.peers):
+        parser.error("pass either the peers or --alone")
+    names = sorted(path.name for path in Path("data").glob("*/"))
+    if args.keep_name and not args.directory and names and args.name not in names:
+        parser.error(f"data/ has the log of {names[0]!r}: keep that name, or move the log away")
     try:
-        keys = os.getenv("KEY") or Path(os.getenv("CREDENTIALS_DIRECTORY", ""), "key").read_text()
-        keyring = memberlist.Keyring([bytes.fromhex(key) for key in keys.split(",")])
+        keys = (os.getenv("KEY") or (SECRETS / "key").read_text("utf-8-sig")).strip()
+        keyring = memberlist.Keyring([bytes.fromhex(key) for key in re.split(r"[,\s]+", keys)])
     except (OSError, ValueError) as error:
         parser.error(f"set KEY, or the file `key`, to the result of openssl rand -hex 32 ({error})")
+    return args, keyring
+
+
+if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    asyncio.run(main(args, keyring))
+    multiprocessing.set_start_method("forkserver")  # A fork would inherit the signal handlers.
+    asyncio.run(main(*parse_arguments()))

@@ -45,6 +45,7 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7102"}
     spec:
       terminationGracePeriodSeconds: 60 # the job's `grace`, and then the handover and a snapshot
+      shareProcessNamespace: true # The pod's pause container is process 1, and reaps orphans.
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true

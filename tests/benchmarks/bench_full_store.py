@@ -23,7 +23,7 @@ from pathlib import Path
 
 import kvstore as kv
 from raft.sessions import CommandFailed
-from shoal.drivers import RaftClient
+from shoal.drivers.http import HttpClient
 from tests.support.guide_service import Service
 from tests.support.waiting import wait_until
 
@@ -31,19 +31,13 @@ KEY_SIZE = 10
 
 
 async def with_client(service, work):
-    async def call(name, data):
-        url = f"https://127.0.0.1:{service.ports[name] + 3}/execute"
-        async with http.post(url, data=data) as response:
-            response.raise_for_status()
-            return await response.read()
-
     async def submit(command):
         while True:  # Each command is safe to repeat.
             with suppress(CommandFailed):
                 return kv.decode_result(await client.submit(kv.encode_command(command)))
 
-    open_session = runpy.run_path("client.py")["open_session"]
-    async with open_session() as http, RaftClient(list("abc"), call) as client:
+    urls = {name: f"https://127.0.0.1:{service.ports[name] + 3}" for name in "abc"}
+    async with HttpClient(urls, tls=runpy.run_path("client.py")["TLS"]) as client:
         return await work(submit)
 
 

@@ -28,8 +28,9 @@ def copy_folder(target, job=None):
 
 
 def entry_point():
-    """Return the command of the image."""
-    return json.loads(re.search(r"(?m)^ENTRYPOINT (.*)$", (FOLDER / "Dockerfile").read_text())[1])
+    """Return the command of the image, without its init process."""
+    words = json.loads(re.search(r"(?m)^ENTRYPOINT (.*)$", (FOLDER / "Dockerfile").read_text())[1])
+    return words[words.index("--") + 1 :]
 
 
 def free_network():

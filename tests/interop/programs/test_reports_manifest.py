@@ -4,8 +4,8 @@
 """
 
 import asyncio
+import json
 import os
-import random
 import re
 import runpy
 import subprocess
@@ -13,13 +13,13 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import count
 
 import pytest
 
 import kvstore as kv
 from raft.sessions import CommandFailed
-from shoal.drivers import RaftClient
 from tests.interop.programs.kubelet import Node
 from tests.interop.programs.kubernetes import SOURCE, Kubernetes
 from tests.interop.programs.running import find
@@ -31,9 +31,13 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]
 
-CREATE, NEW_SECRET, ADMIN, SCALE_UP, SCALE_DOWN, REPLACE, RESTORE = (
+CREATE, NEW_SECRET, ADMIN, SCALE_UP, SCALE_DOWN = (
     block(DEPLOYMENT, marker, "sh")
-    for marker in ("apply", "restart", "admin()", "replicas=5", "retire", "reports-1", "PAUSED")
+    for marker in ("apply", "restart", "admin() {\n", "replicas=5", "retire")
+)
+BACK_UP, FORCE, REPLACE, RESTORE = (
+    block(DEPLOYMENT, marker, "sh")
+    for marker in ("GET backup", "--force", "data-reports-1", "PAUSED")
 )
 FIRST, LATER = [f"reports-{n}" for n in range(3)], [f"reports-{n}" for n in range(3, 6)]
 
@@ -41,8 +45,8 @@ FIRST, LATER = [f"reports-{n}" for n in range(3)], [f"reports-{n}" for n in rang
 class Deployment:
     def __init__(self, folder, node):
         self.folder, self.node, self.acknowledged, self._numbers = folder, node, set(), count()
-        self._open_session = runpy.run_path(str(folder / "client.py"))["open_session"]
-        self._random = random.Random(0)
+        client = runpy.run_path(str(folder / "client.py"))
+        self._connect = partial(client["HttpClient"], tls=client["TLS"])
 
     def shell(self, script):
         path = f"{self.node.folder / 'bin'}{os.pathsep}{ENVIRONMENT['PATH']}"
@@ -72,14 +76,12 @@ class Deployment:
         return {pod.name: f"https://{pod.ip}:{pod.port(port['targetPort'])}" for pod in pods}
 
     async def _write(self, stopping):
-        async def call(_, data):
-            if not (urls := list(self.urls().values())):
-                raise ConnectionRefusedError("the Service has no endpoint")
-            async with http.post(f"{self._random.choice(urls)}/execute", data=data) as response:
-                return await response.read()
-
-        async with self._open_session() as http, RaftClient(["any"], call) as client:
+        urls = self.urls()
+        async with self._connect(urls) as client:
             while not stopping.is_set():
+                if ready := self.urls():
+                    urls.clear()
+                    urls.update(ready)
                 put = kv.Put(f"writes/{next(self._numbers)}", b"")
                 with suppress(CommandFailed):
                     assert kv.decode_result(await client.submit(kv.encode_command(put)))
@@ -103,14 +105,17 @@ class Deployment:
 
     async def _keys(self, url):
         query = kv.encode_command(kv.Range("writes/"))
-        async with self._open_session() as http, http.post(f"{url}/query", data=query) as response:
-            return {entry.key for entry in kv.decode_result(await response.read()).entries}
+        async with self._connect([url]) as client:
+            return {entry.key for entry in kv.decode_result(await client.query(query)).entries}
+
+    def members(self, name):
+        status = json.loads(self.shell(f"admin {name} GET status"))
+        return status["voters"], status["learners"]
 
     def check(self, names):
         """Require that these pods are one cluster with all writes; return their keys."""
-        voters = f"voters={tuple(names)}, learners=()"
         for name in names:
-            wait_until(lambda it=name: voters in self.shell(f"admin {it} GET status"), timeout=60)
+            wait_until(lambda it=name: self.members(it) == (names, []), timeout=60)
         wait_until(lambda: sorted(self.urls()) == names, timeout=60)
         acknowledged = self.acknowledged.copy()
         found = [asyncio.run(self._keys(url)) for url in self.urls().values()]
@@ -152,7 +157,7 @@ def start(deployment):
 
 def add_a_key(deployment):
     old = {pod.uid for pod in deployment.node.pods}
-    deployment.shell(f"echo ,{'5a' * 32} >>secrets/key\n{NEW_SECRET}")
+    deployment.shell(f"echo {'5a' * 32} >>secrets/key\n{NEW_SECRET}")
 
     assert not old & {pod.uid for pod in deployment.node.pods}
     deployment.shell(
@@ -174,8 +179,10 @@ def scale_to_six_with_late_routes(deployment):
 
 
 def restore(deployment):
-    deployment.shell("admin reports-0 GET backup >backup")
+    deployment.shell(BACK_UP)
     saved = deployment.acknowledged.copy()
+    cut = BACK_UP.replace(">backup.new", "| head -c 200 >backup.new")
+    deployment.shell(f"cp backup whole\nif {cut}then exit 1; fi\ncmp backup whole")
     with deployment.under_writes():
         pass
     later, deployment.acknowledged = deployment.acknowledged - saved, saved
@@ -193,7 +200,8 @@ def test_the_life_of_a_statefulset(deployment, tmp_path):
     with deployment.under_writes():
         add_a_key(deployment)
         scale_to_six_with_late_routes(deployment)
-        deployment.shell(re.sub(r"(\S*reports-)4", r"\g<1>5 \g<0>", SCALE_DOWN))
+        from_six = SCALE_DOWN.replace("retire reports-4", "retire reports-5 && retire reports-4")
+        deployment.shell(from_six.replace("data-reports-4", "data-reports-5 data-reports-4"))
         deployment.check(FIRST)
         deployment.shell("kubectl exec reports-1 -- touch old")
         deployment.shell(REPLACE)

@@ -1,6 +1,7 @@
 """The asyncio guide's complete program and its remote client, as written."""
 
 import asyncio
+import json
 import logging
 import re
 import runpy
@@ -8,8 +9,7 @@ import shutil
 import ssl
 import subprocess
 import sys
-import time
-from contextlib import asynccontextmanager
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -26,6 +26,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 COUNT = block(CLIENTS, "python client.py", "bash")
+BACK_UP = block("operations/recover.md", "backup.new", "sh")
 
 
 def logs(service, names):
@@ -54,7 +55,9 @@ def stop_the_holder(service):
     (saved,) = (it[0] for it in reports(logs(service, holder)) if it[2:] == (token, True))
     began, *_ = wait_until(lambda: [it[0] for it in reports(logs(service, "abc")) if it[2] > token])
     assert 0 <= (began - saved).total_seconds() < 9  # An expiry would take 10 s or more.
-    assert not re.search("Traceback|no report", service.log(holder).split(f"report {token} ")[-1])
+    assert not re.search(
+        "Traceback|the job has failed", service.log(holder).split(f"report {token} ")[-1]
+    )
     return holder
 
 
@@ -98,7 +101,10 @@ def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
         for name in "abc":
             service.start(name, "--join")
 
-        wait_until(lambda: "WARNING no report: NoAnswer" in service.log("a"), timeout=60)
+        wait_until(
+            lambda: "WARNING cannot" in service.log("a") and "NoAnswer" in service.log("a"),
+            timeout=60,
+        )
 
         assert "the leader is" not in "".join(map(service.log, "abc"))
         service.stop(*"abc")
@@ -109,6 +115,7 @@ def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
     [
         (None, "127.0.0.1:7100", "set KEY"),
         ("", "127.0.0.1:7100", "set KEY"),
+        ("\n", "127.0.0.1:7100", "set KEY"),
         ("change-me", "127.0.0.1:7100", "set KEY"),
         ("5e5e", "127.0.0.1:7100", "set KEY"),
         ("5e" * 16, "127.0.0.1", "argument address: invalid"),
@@ -140,24 +147,34 @@ def test_the_commands_of_the_guides_run_in_order(tmp_path):
             curl = f"curl --silent --unix-socket data/{name}/admin.sock -X %s localhost%s"
             return service.shell(curl % tuple(request.split()))
 
+        def status():
+            return json.loads(admin("a", "GET /status"))
+
+        def states():
+            return [it["state"] for it in json.loads(admin("a", "GET /locks")).get("report", [])]
+
         def limits():
-            service.shell(inspect)
+            service.shell(BACK_UP)
             replica, data = kv.Replica(), (tmp_path / "backup").read_bytes()
             replica.restore_chunks(read_backup(iter([data]))[1])
             return replica.store.config.history_bytes, replica.store.quota()
 
         assert service.shell(start + add) == "ready\nready\n"
         assert service.shell(COUNT) == blocks(CLIENTS, "text")[0]
-        wait_until(lambda: "voters=('a', 'b', 'c', 'd')" in service.shell(inspect))
+        wait_until(lambda: status()["voters"] == list("abcd"))
+        wait_until(lambda: states() == ["holder", "waiting", "waiting", "waiting"], timeout=60)
+        wait_until(lambda: "last-report" in admin("a", "GET /keys"), timeout=60)
+        assert admin("a", "POST /leader/c") == "ok\n"
+        assert service.shell(inspect).endswith('{"keys": ["last-report"], "next": null}ok\n')
+        assert status()["leader"] == "b"
         wait_until(lambda: limits() == (16 << 20, (None, 64 << 20)), timeout=60)
-        name = re.search(r"leader='(\w)'", admin("a", "GET /status"))[1]
         for action, is_held in ("hold", True), ("release", False):
-            assert admin(name, f"POST /versions/{action}") == "ok\n"
-            assert f"versions_held={is_held}" in admin(name, "GET /status")
+            assert admin("b", f"POST /versions/{action}") == "ok\n"
+            assert json.loads(admin("b", "GET /status"))["versions_held"] is is_held
         assert "must name exactly one of the members" in admin("a", "POST /remove/z")
         assert admin("a", "GET /retire") == "unknown request\n"
         assert service.shell(retire) == "ok\n"
-        wait_until(lambda: "voters=('a', 'b', 'c')" in admin("a", "GET /status"))
+        wait_until(lambda: status()["voters"] == list("abc"))
 
 
 def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, monkeypatch):
@@ -166,8 +183,9 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
     exec(block(CLIENTS, "def read_visits"), reader := {})
 
     async def read():
-        async with runpy.run_path("client.py")["open_session"]() as http:
-            return await reader["read_visits"](http, urls)
+        client = runpy.run_path("client.py")
+        async with client["HttpClient"](urls, tls=client["TLS"]) as connected:
+            return await reader["read_visits"](connected)
 
     async def call_without_a_certificate():
         tls = ssl.create_default_context(cafile="server.crt")
@@ -193,7 +211,7 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
         shutil.rmtree("data/a")
         service.start("a", "--join")
         service.wait_until_ready("a")
-        service.shell(block(GUIDE, "localhost/backup", "bash"))
+        service.shell(BACK_UP)
         assert service.shell(COUNT) == "visit 3\n"
 
         service.stop(*"abc")
@@ -204,44 +222,96 @@ def test_a_client_counts_through_a_crash_a_lost_disk_and_a_restore(tmp_path, mon
         assert service.shell(COUNT) == "visit 3\n"
 
 
+def alone(service, *options):
+    """Start `a` as a cluster of one, with its output in `a.log`."""
+    service.shell(f"python server.py a 127.0.0.1:7100 --alone {' '.join(options)} 2>a.log &")
+
+
+def test_one_server_alone_writes_reports_with_a_process_pool(tmp_path):
+    job = "with multiprocessing.Pool(1) as pool: pool.apply_async(signal.pause).wait(0.5)"
+    with Service(tmp_path) as service:
+        program = tmp_path / "server.py"
+        program.write_text(re.sub(r"\S.*# your job.*", job, program.read_text()))
+
+        alone(service)
+
+        service.wait_until_ready("a")
+        wait_until(lambda: service.log("a").count("is saved") > 1, timeout=60)
+        assert 'outcomes_total{name="report",outcome="finished"}' in service.get("a", "metrics")
+        assert not re.search("WARNING|ERROR", service.log("a"))
+
+
+def parse(monkeypatch, line):
+    monkeypatch.setattr(sys, "argv", ["server.py", *line.split()])
+    exec(block(GUIDE, "asyncio.run("), guide := {"__name__": "server"})
+    return guide["parse_arguments"]()
+
+
+@pytest.mark.parametrize("text", ["{},{}", "{}\n{}\n", "\ufeff{}\r\n{}\r\n", "{}\n,{}\n", "{} {}"])
+@pytest.mark.parametrize("size", [16, 32])
+def test_a_file_may_have_several_keys(text, size, tmp_path, monkeypatch):
+    keys = b"o" * size, b"n" * size
+    (tmp_path / "key").write_bytes(text.format(*(key.hex() for key in keys)).encode())
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path))
+    monkeypatch.delenv("KEY", raising=False)
+
+    assert tuple(parse(monkeypatch, "a 127.0.0.1:7100 --alone")[1].keys) == keys
+
+
 @pytest.mark.parametrize(
-    "error",
+    ("line", "logs", "message"),
     [
-        shoal.NotRunning("removed"),
-        ConnectionRefusedError(),
-        ExceptionGroup("", [KeyError()]),
-        SystemExit(1),
-        asyncio.CancelledError(),
+        ("a A", "", "either the peers or --alone"),
+        ("a A A --alone", "", "either the peers or --alone"),
+        ("a A --join A A", "", ""),
+        ("--keep-name a A A", "", ""),
+        ("--keep-name a A A", "a b", ""),
+        ("--keep-name b A A", "a", "data/ has the log of 'a'"),
+        ("--keep-name b A A --join", "a", "data/ has the log of 'a'"),
+        ("--keep-name b A A --directory log", "a", ""),
+        ("b A A", "a", ""),
     ],
-    ids=repr,
 )
-def test_the_work_continues_after_a_removal_or_a_failed_job(error, caplog):
-    def lock(name, ttl):
-        attempts.append(time.monotonic())
-        if len(attempts) == 2:
-            stopping.set()
-        raise error
+def test_the_arguments_cannot_start_a_second_cluster_by_a_slip(
+    line, logs, message, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KEY", "5e" * 32)
+    for name in logs.split():
+        (tmp_path / "data" / name).mkdir(parents=True)
 
-    exec(block(GUIDE, "asyncio.run("), guide := {"__name__": "server"})
-    attempts, stopping = [], asyncio.Event()
-    asyncio.run(guide["work"](SimpleNamespace(lock=lock), stopping))
+    with pytest.raises(SystemExit) if message else nullcontext():
+        parse(monkeypatch, line.replace("A", "127.0.0.1:7100"))
 
-    first, second = attempts
-    assert second - first > 0.9
-    assert ("Traceback" in caplog.text) != isinstance(error, shoal.ShoalError)
+    assert message in capsys.readouterr().err
 
 
-def test_the_work_ends_if_its_own_task_is_cancelled():
-    @asynccontextmanager
-    async def lock(name, ttl):
-        stopping.set()
-        asyncio.current_task().cancel()
-        yield SimpleNamespace(fencing=1)
+def test_the_operator_pages_through_the_keys(tmp_path):
+    aiohttp = pytest.importorskip("aiohttp")
+    exec(block(GUIDE, "@asynccontextmanager"), admin := {})
+    names = [f"a/{number:04} &é" for number in range(1001)]
 
-    exec(block(GUIDE, "asyncio.run("), guide := {"__name__": "server"})
-    stopping = asyncio.Event()
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(guide["work"](SimpleNamespace(lock=lock), stopping))
+    async def main():
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        async with (
+            server,
+            shoal.DriverCoordinator(server) as store,
+            admin["serve_admin"](server, None, tmp_path, store),
+            aiohttp.ClientSession(
+                connector=aiohttp.UnixConnector(f"{tmp_path}/admin.sock")
+            ) as http,
+        ):
+
+            async def get(**query):
+                async with http.get("http://localhost/keys", params=query) as response:
+                    return await response.json() if response.ok else response.status
+
+            await asyncio.gather(*(store.put(name, b"") for name in (*names, "b")))
+            assert await get(prefix="a/") == {"keys": names[:-1], "next": names[-2]}
+            assert await get(prefix="a/", after=names[-2]) == {"keys": names[-1:], "next": None}
+            assert await get(prefix="a\0") == 400
+
+    asyncio.run(main())
 
 
 def test_servers_behind_nat_advertise_their_addresses_and_use_their_directories(tmp_path):

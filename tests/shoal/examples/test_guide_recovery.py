@@ -1,5 +1,6 @@
 """The commands of `docs/operations/recover.md`, on the asyncio guide's program."""
 
+import json
 import os
 import re
 import shutil
@@ -14,7 +15,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 PAGE = "operations/recover.md"
-PEERS, BACK_UP, REPLACE, RESTORE, BACK_UP_LOCALLY, *_ = blocks(PAGE, "sh")
+PEERS, BACK_UP, CHECK, TRY_OUT, REPLACE, RESTORE, BACK_UP_LOCALLY, *_ = blocks(PAGE, "sh")
 
 
 @pytest.fixture
@@ -56,7 +57,7 @@ def test_a_replaced_disk_gets_the_data_and_the_vote(service):
 
     service.shell(PEERS + REPLACE)
     status = "curl --fail --silent --unix-socket data/c/admin.sock localhost/status"
-    assert "voters=('a', 'b', 'c')" in service.shell(status)  # c's former ID has gone
+    assert json.loads(service.shell(status))["voters"] == list("abc")  # c's former ID has gone
     lose_disk(service, "a")
 
     assert count(service) == 2
@@ -89,3 +90,53 @@ def test_the_last_server_has_the_writes_that_followed_the_backup(service):
 
     assert (service.folder / "backup").read_bytes() == saved
     assert restore(service, "survivor")[0] == 2
+
+
+def test_a_backup_is_checked_and_tried_on_one_server(service):
+    assert count(service) == 1
+    service.shell(BACK_UP)
+
+    assert service.shell(CHECK) == "ok\n"
+    assert '"visits"' in service.shell(TRY_OUT)
+    assert "truncated" in service.shell(f"truncate --size=-1 backup\nif {CHECK}then exit 1; fi")
+
+
+NUMBERS = """
+class Numbers(kvstore.Replica):
+    def apply(self, index, command, now):
+        if command == b"ten":
+            {}
+        return super().apply(index, command, now)
+
+"""
+
+
+def test_the_servers_return_once_apply_is_corrected(service):
+    path = service.folder / "server.py"
+    program = path.read_text().replace("kvstore.Replica()", "Numbers()")
+
+    def deploy(line):
+        path.write_text(program.replace("async def main", NUMBERS.format(line) + "async def main"))
+        for name in "abc":
+            service.start(name)
+
+    def failed_entries():
+        assert [service.processes[name].wait(60) for name in "ab"] == [1, 1]
+        return re.findall(r"applying log entry (\d+)", service.log("a") + service.log("b"))
+
+    assert count(service) == 1
+    service.stop(*"abc")
+    deploy("int(command)")
+    service.wait_until_ready(*"abc")
+    client = (service.folder / "client.py").read_text()
+    (service.folder / "faulty.py").write_text(re.sub(r"submit\(.*", "submit(b'ten')", client))
+    service.shell("! python faulty.py a=https://127.0.0.1:7103")
+    first = failed_entries()
+    assert len(set(first)) == 1
+
+    service.processes["c"].kill()
+    service.processes["c"].wait()
+    deploy("return b'not a number'")
+
+    service.wait_until_ready(*"abc")
+    assert count(service) == 2

@@ -1,6 +1,7 @@
 """`examples/reports` is the guides' program, and its deployment files start it.
 
-`tests/interop/programs/test_reports_manifest.py` operates the StatefulSet.
+`tests/interop/programs/test_reports_manifest.py` operates the StatefulSet, and
+`test_reports_containers.py` beside it runs the unit and the image.
 """
 
 import ast
@@ -14,29 +15,32 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack
+from itertools import count, product
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 import yaml
 
+import kvstore as kv
+from raft.sessions import CommandFailed
+from raft.statemachine import MemoryStorage
+from shoal.drivers import RaftDriver
 from tests.manual import ROOT, page
 from tests.support.guide_service import CLIENTS, GUIDE, Service, block
+from tests.support.releases import unpack
 from tests.support.reports import (
     DEPLOYMENT,
     FOLDER,
     copy_folder,
     entry_point,
     free_network,
+    overlaps,
+    reports,
     with_host_names,
 )
 from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
-
-#: How a guide tells its reader to add a module to the program.
-STEPS = (
-    r"add `(from (\w+) import \w+)` after the other .* add the line `(.*?)` after the line `(.*?)`"
-)
 
 COMPOSE = yaml.safe_load((FOLDER / "compose.yaml").read_text())
 *_, BUDGET, STATEFUL_SET = yaml.safe_load_all((FOLDER / "statefulset.yaml").read_text())
@@ -47,28 +51,49 @@ UNIT = dict(UNIT_LINES)
 
 
 def test_following_the_guides_gives_the_files():
-    program, files, imports = block(GUIDE, "asyncio.run("), {}, ""
-    for path in GUIDE, CLIENTS:
-        statement, module, line, after = re.search(STEPS, page(path)).groups()
-        files[f"{module}.py"] = block(path, "@asynccontextmanager")
-        program = program.replace(f" {after}\n", f" {after}\n        {line}\n")
-        imports += f"{statement}\n"
+    program = block(GUIDE, "asyncio.run(")
+    statement, line, after = re.search(
+        r"add `(from admin .*?)` after the other .* add the line `(.*?)` after the line `(.*?)`",
+        page(GUIDE),
+    ).groups()
+    rows = re.findall(r"(?m)^\| `(.*?)` \| `(.*(?:serve_clients|TLS).*)` \|$", page(CLIENTS))
+    for start, added in (after, line), *rows:
+        program, found = re.subn(rf"(?m)^( *){start}.*\n", rf"\g<0>\g<1>{added}\n", program)
+        assert found == 1
     *_, last = re.finditer(r"(?m)^(from|import) .*\n", program)
-    files["server.py"] = f"{program[: last.end()]}\n{imports}{program[last.end() :]}"
-    files["client.py"] = block(CLIENTS, "RaftClient(")
+    files = {
+        "server.py": f"{program[: last.end()]}\n{statement}\n{program[last.end() :]}",
+        "admin.py": block(GUIDE, "@asynccontextmanager"),
+        "client.py": block(CLIENTS, "usage: client.py"),
+    }
 
-    assert files == {file.name: file.read_text() for file in FOLDER.glob("*.py")}
+    assert files == {file.name: file.read_text() for file in FOLDER.glob("[!t]*.py")}
     assert block(CLIENTS, "openssl", "bash") in (FOLDER / "secrets.sh").read_text()
 
 
-@pytest.mark.parametrize("file", ["reports/routes.py", "service/server.py"])
-def test_a_tls_listener_has_a_small_backlog(file):
-    nodes = ast.walk(ast.parse((ROOT / "examples" / file).read_text()))
+def test_a_tls_listener_has_a_small_backlog():
+    nodes = ast.walk(ast.parse((ROOT / "examples/service/server.py").read_text()))
     calls = [
         {it.arg: it.value for it in node.keywords} for node in nodes if isinstance(node, ast.Call)
     ]
 
     assert [call["backlog"].value for call in calls if "ssl_context" in call] == [8]
+
+
+def test_git_ignores_the_secrets_and_the_data_of_a_copy(tmp_path):
+    folder = copy_folder(tmp_path / "reports")
+    for name in "data/a/log", "data.17/a/log", "backup", "client.key":
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+
+    added = subprocess.check_output("git init -q; git add .; git ls-files", shell=True, cwd=folder)
+
+    assert set(added.decode().split()) == {it.name for it in FOLDER.iterdir() if it.is_file()}
+
+
+def test_the_server_is_not_a_containers_first_process():
+    assert 'ENTRYPOINT ["tini", "--", ' in (FOLDER / "Dockerfile").read_text()
+    assert POD["shareProcessNamespace"]  # The pod's `command` replaces the entry point.
 
 
 def test_the_files_allow_the_time_for_the_stop():
@@ -130,9 +155,10 @@ def in_processes(test):
     return pytest.mark.slow(pytest.mark.real_time(test))
 
 
-def start(stack, command, directory, environment):
-    directory.mkdir()
-    process = stack.enter_context(subprocess.Popen(command, cwd=directory, env=environment))
+def start(stack, command, directory, environment, **options):
+    directory.mkdir(exist_ok=True)
+    process = subprocess.Popen(command, cwd=directory, env=environment, **options)
+    stack.enter_context(process)
     stack.callback(process.kill)
     return process
 
@@ -154,37 +180,97 @@ def succeeds(script):
 @in_processes
 @pytest.mark.parametrize(("role", "other"), [("server", "client"), ("client", "server")])
 def test_each_step_of_a_renewal_keeps_the_clients_served(role, other, tmp_path, monkeypatch):
-    aiohttp = pytest.importorskip("aiohttp")
-    folder, host = copy_folder(tmp_path / "reports"), f"{free_network()}.1"
+    http = pytest.importorskip("shoal.drivers.http")
+    folder = copy_folder(tmp_path / "reports")
     for side in role, other:
         shutil.copytree(folder / "secrets", tmp_path / side)
     create = block("operations/security.md", "role=server", "sh").replace("=server", f"={role}")
     subprocess.run(["sh", "-ec", create], cwd=tmp_path, check=True, capture_output=True)
 
-    def load(module, side):
+    def tls(side):
         monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path / side))
-        return runpy.run_path(str(folder / module))
+        return runpy.run_path(str(folder / f"{side}.py"))["TLS"]
 
-    async def call():
-        echo = SimpleNamespace(execute=lambda data: asyncio.sleep(0, data))
-        async with (
-            load("routes.py", "server")["serve_clients"](echo, host, 7103),
-            load("client.py", "client")["open_session"]() as http,
-            http.post(f"https://{host}:7103/execute", data=b"served") as response,
-        ):
-            return await response.read()
+    async def after(step, port):
+        await asyncio.to_thread(subprocess.run, ["sh", "-ec", step], cwd=tmp_path, check=True)
+        urls = [f"https://127.0.0.1:{port}"]
+        async with http.HttpClient(urls, tls=tls("client"), request_timeout=3) as client:
+            return kv.decode_result(await client.query(kv.encode_command(kv.Count("")))).count
 
-    def after(step):
-        subprocess.run(["sh", "-ec", step], cwd=tmp_path, check=True)
-        return asyncio.run(call())
+    async def main():
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        async with server, http.serve_clients(server, "127.0.0.1", 0, tls=tls("server")) as port:
+            await server.ready()
+            assert await after(f"cat {role}.crt >>{other}/{role}.crt", port) == 0
+            assert await after(f"cp {role}.crt {role}.key {role}", port) == 0
+            assert await after(f"cp {role}.crt {other}", port) == 0
+            with pytest.raises(CommandFailed):
+                await after(f"cp reports/secrets/{role}.* {role}", port)
 
-    assert after(f"cat {role}.crt >>{other}/{role}.crt") == b"served"
-    assert after(f"cp {role}.crt {role}.key {role}") == b"served"
-    assert after(f"cp {role}.crt {other}") == b"served"
-    with pytest.raises(aiohttp.ClientError):
-        after(f"cp reports/secrets/{role}.* {role}")
-    with pytest.raises(FileNotFoundError, match=f"{role}.crt"):
-        after(f"rm {other}/{role}.crt")
+    monkeypatch.setitem(sys.modules, "admin", SimpleNamespace(serve_admin=None))
+    asyncio.run(main())
+
+
+@in_processes
+def test_the_tests_of_a_copy_pass_and_notice_a_write_without_the_hold(tmp_path):
+    pytest.importorskip("aiohttp")
+    folder = copy_folder(tmp_path / "reports")
+    program = (folder / "server.py").read_text()
+
+    def run(text):
+        (folder / "server.py").write_text(text)
+        command = [sys.executable, "-B", "-m", "pytest", "-q"]
+        options = {"cwd": folder, "env": ENVIRONMENT, "capture_output": True, "text": True}
+        return subprocess.run(command, check=False, **options).stdout.splitlines()[-1]
+
+    assert run(program).startswith("2 passed")
+    assert run(program.replace("[shoal.txn.holding(hold)]", "[]")).startswith("1 failed, 1 passed")
+
+
+@in_processes
+def test_the_last_release_is_upgraded_and_rolled_back_one_process_at_a_time(tmp_path):
+    pytest.importorskip("aiohttp")
+    old = unpack(tmp_path / "old", more=["examples/reports"])
+    secrets = old / "examples/reports"
+    subprocess.run(["./secrets.sh"], cwd=secrets, check=True, capture_output=True)
+    network, processes, visits = free_network(), {}, count(1)
+    addresses = {name: f"{network}.{n}" for n, name in enumerate("abc", 1)}
+
+    def environment(root):
+        return ENVIRONMENT | {"PYTHONPATH": root, "CREDENTIALS_DIRECTORY": secrets / "secrets"}
+
+    def restart(name, root):
+        if name in processes:
+            processes[name].terminate()
+            assert processes[name].wait(60) == 0
+        folder = root / "examples/reports"
+        flags = re.search(r"server.py (.*)\$ARGUMENTS", (folder / "reports.service").read_text())[1]
+        command = [sys.executable, folder / "server.py", *flags.split(), name]
+        command += [f"{addresses[each]}:7100" for each in (name, *"abc")]
+        log = stack.enter_context((tmp_path / f"{name}.log").open("ab"))
+        processes[name] = start(stack, command, tmp_path / name, environment(root), stderr=log)
+
+    def both_clients_count_at(name):
+        address = addresses[name]
+        wait_until(lambda: succeeds(f"curl --fail --silent {address}:7102/ready"), timeout=60)
+        for root in old, ROOT:
+            command = [sys.executable, "client.py", f"{name}=https://{address}:7103"]
+            options = {"cwd": root / "examples/reports", "env": environment(root), "text": True}
+            assert subprocess.check_output(command, **options) == f"visit {next(visits)}\n"
+
+    with ExitStack() as stack:
+        for name in "abc":
+            restart(name, old)
+        for name in "abc":
+            both_clients_count_at(name)
+        for root, name in product((ROOT, old), "abc"):
+            restart(name, root)
+            both_clients_count_at(name)
+
+    logs = {name: (tmp_path / f"{name}.log").read_text() for name in "abc"}
+    assert len(reports(logs)) > 6
+    assert overlaps(logs) == []
+    assert "Traceback" not in "".join(logs.values())
 
 
 @in_processes
