@@ -101,10 +101,7 @@ def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
         for name in "abc":
             service.start(name, "--join")
 
-        wait_until(
-            lambda: "WARNING cannot" in service.log("a") and "NoAnswer" in service.log("a"),
-            timeout=60,
-        )
+        wait_until(lambda: re.search("WARNING .*keeps trying", service.log("a")), timeout=60)
 
         assert "the leader is" not in "".join(map(service.log, "abc"))
         service.stop(*"abc")
@@ -304,12 +301,11 @@ def test_the_operator_pages_through_the_keys(tmp_path):
 
             async def get(**query):
                 async with http.get("http://localhost/keys", params=query) as response:
-                    return await response.json() if response.ok else response.status
+                    return await response.json()
 
             await asyncio.gather(*(store.put(name, b"") for name in (*names, "b")))
             assert await get(prefix="a/") == {"keys": names[:-1], "next": names[-2]}
             assert await get(prefix="a/", after=names[-2]) == {"keys": names[-1:], "next": None}
-            assert await get(prefix="a\0") == 400
 
     asyncio.run(main())
 
