@@ -71,7 +71,7 @@ need_consul() {
 
 # need_platforms PACKAGE...: what checks the deployment files, and these further programs.
 need_platforms() {
-  debian systemd curl
+  debian systemd curl jq
   if [[ -z "${SHOAL_PROGRAMS:-}" ]]; then
     local folder="$work/programs-$BASHPID" # Each stage has its own.
     conda "$folder" docker-compose kubernetes-server kubernetes-client "$@"
@@ -83,6 +83,7 @@ need_platforms() {
 # but provides `promtool`.
 need_programs() {
   debian prometheus postgresql patroni python3-consul python3-etcd python3-kazoo
+  debian debootstrap systemd-container buildah # for the unit and the image of `examples/reports`
   need_platforms vault nomad opentofu traefik prometheus
 }
 
