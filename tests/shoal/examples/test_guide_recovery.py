@@ -16,6 +16,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 PAGE = "operations/recover.md"
 PEERS, BACK_UP, CHECK, TRY_OUT, REPLACE, RESTORE, BACK_UP_LOCALLY, *_ = blocks(PAGE, "sh")
+BACK_UP_LATEST = block(PAGE, "--output latest", "sh")
 
 
 @pytest.fixture
@@ -46,6 +47,7 @@ def restore(service, file):
         lambda: re.search(r"report (\d+) begins", service.log("restored")), timeout=60
     )
     visits = count(service)
+    service.shell(BACK_UP_LATEST)
     for pid in (service.folder / "pids").read_text().split():
         os.kill(int(pid), signal.SIGKILL)
     return visits, int(first[1])
@@ -69,13 +71,14 @@ def test_a_backup_is_restored_twice_without_repeating_a_token(service):
     assert count(service) == 2
     service.stop(*"abc")
 
-    visits, token = restore(service, "backup")
+    visits, first_token = restore(service, "backup")
+    _, token = restore(service, "backup")
     with chdir(service.folder):
         exec(block(PAGE, "advance_backup"), {})
     visits_again, later_token = restore(service, "advanced")
 
     assert visits == visits_again == 2
-    assert later_token > token + 2**31
+    assert first_token < token < later_token - 2**31
 
 
 def test_the_last_server_has_the_writes_that_followed_the_backup(service):
