@@ -49,7 +49,7 @@ class Availability:
             if self._server.leader is not None:
                 self._is_decided.set()
             if self.ends(self._ready_at):
-                for each in [each for each in connections.open if each.idle_since < inf]:
-                    if self.ends(each.opened_at):
+                for each in list(connections.open):
+                    if each.idle_since < inf and self.ends(each.opened_at):
                         each.close()
             await asyncio.sleep(_TICK)

@@ -144,13 +144,13 @@ class Connection(asyncio.Protocol, asyncio.Transport):
         self.abort()  # A close would wait until the client has read everything.
 
     def pause_writing(self) -> None:
-        if self._http is not None:
-            self._watch_download()
-            self._http.pause_writing()
+        assert self._http is not None  # A handshake does not fill the buffer.
+        self._watch_download()
+        self._http.pause_writing()
 
     def resume_writing(self) -> None:
-        if self._http is not None:
-            self._http.resume_writing()
+        assert self._http is not None
+        self._http.resume_writing()
 
     def begin_handshake(self) -> None:
         """Respond to the client's first bytes, unless it has left."""

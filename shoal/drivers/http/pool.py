@@ -134,7 +134,7 @@ class Pool(Collection[str]):
 
     def stay(self) -> None:
         """For a moment, hide the servers that would need a dial, if `current` needs none."""
-        if self.current in self._urls and time.monotonic() >= self.patient_until:
+        if self.current is not None and time.monotonic() >= self.patient_until:
             self._choose(self._link_of(self.current), _MARGIN)
 
     async def post(self, name: str, path: str, data: bytes, seconds: float) -> Response:

@@ -60,7 +60,7 @@ class Security:
     def expiries(self) -> dict[str, float]:
         """Return when the operator's certificates expire."""
         given = self._certificates if self.mode == "tls" else None
-        return expiry_times(given and given.contexts()[0], PEERS)
+        return {} if given is None else expiry_times(given.contexts()[0], PEERS)
 
     def stream(self, *, accepts: bool) -> TlsStream | None:
         if self._certificates is None:

@@ -80,8 +80,9 @@ async def test_the_metrics_tell_when_each_certificate_expires(tmp_path, monkeypa
             cluster.issue("client", days=days)
             async with await cluster.client() as client:
                 await client.query(READ)
-        client = await cluster.client()
-        await client.query(READ)
+        for _ in range(2):
+            await (client := await cluster.client()).query(READ)
+        await client.aclose()
         assert days_left(server)["client"] == 5
         monkeypatch.setattr(certificate_expiry, "_MEMORY", 0)
         assert days_left(server)["client"] == 20

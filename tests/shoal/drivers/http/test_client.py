@@ -7,10 +7,13 @@ import sys
 import time
 from unittest.mock import patch
 
+import aiohttp
 import pytest
 from aiohttp import web
 
 import kvstore as kv
+from raft.statemachine import FailureCode
+from shoal.drivers import RequestError
 from shoal.drivers.http import HttpClient, pool
 from shoal.net.certificates import Pair
 from tests.support.http_clients import COUNT, READ, Cluster, failure, on_loop, other_server, visits
@@ -48,9 +51,11 @@ def test_commands_share_calls_and_each_runs_once(run, has_tls, tmp_path):
 async def test_queries_and_commands_share_one_handshake(tmp_path, handshakes):
     async with Cluster(tmp_path, "abc") as cluster:
         handshakes.reset_mock()
-        for _ in range(10):
-            client = await cluster.client()
+        clients = [await cluster.client() for _ in range(10)]
+        for client in clients:
             await client.query(READ)
+        await until(lambda: all(each._pool.patient_until < time.monotonic() for each in clients))
+        for client in clients:
             await client.submit(COUNT)
             await client.query(READ)
         assert handshakes.call_count == 10
@@ -107,6 +112,37 @@ async def test_a_dead_server_behind_a_balancer_costs_one_retry_timeout(method):
 
 
 @on_loop
+async def test_a_balancer_that_closes_each_connection_is_dialled_slowly():
+    def close(_, writer):
+        arrivals.append(writer.close())
+
+    async def connect_and_wait(connector, *arguments, real=aiohttp.TCPConnector.connect):
+        connection = await real(connector, *arguments)
+        await until(lambda: not connection.transport or connection.transport.is_closing(), 0.001)
+        return connection
+
+    arrivals = []
+    async with await asyncio.start_server(close, "127.0.0.1", 0) as balancer:
+        url = f"http://127.0.0.1:{balancer.sockets[0].getsockname()[1]}"
+        async with HttpClient([url], plaintext=True, request_timeout=2) as client:
+            with patch.object(aiohttp.TCPConnector, "connect", connect_and_wait):
+                assert "closed a new connection" in str(await failure(client.submit(COUNT)))
+    assert len(arrivals) < 14
+
+
+@on_loop
+async def test_a_patient_client_leaves_a_server_that_is_no_longer_listed():
+    async with Cluster(names="abc") as cluster:
+        client = await cluster.client(urls := {"a": cluster.urls["a"]})
+        await client.submit(COUNT)
+        client._pool.patient_until = time.monotonic() + 60
+        urls["b"] = cluster.urls["b"]
+        assert list(client._pool) == ["a"]
+        del urls["a"]
+        assert visits(await client.submit(COUNT)) == 2
+
+
+@on_loop
 async def test_a_client_keeps_its_place_in_a_slow_servers_queue(tmp_path, handshakes):
     async def choose():
         arrivals.append(time.monotonic())
@@ -129,7 +165,7 @@ async def test_after_a_slow_handshake_a_refusal_causes_no_other(tmp_path, handsh
 
     async def query(data):
         if next(calls) < 3:
-            raise RuntimeError
+            raise RequestError("busy", FailureCode.BUSY)
         return data
 
     calls = itertools.count()
@@ -137,13 +173,8 @@ async def test_after_a_slow_handshake_a_refusal_causes_no_other(tmp_path, handsh
         cluster.servers["a"].query = query
         urls = [await cluster.relay(choose) for _ in range(3)]
         handshakes.reset_mock()
-        with patch("aiohttp.web_protocol.RequestHandler.handle_error", refusal):
-            assert await (await cluster.client(urls)).query(b"?") == b"?"
+        assert await (await cluster.client(urls)).query(b"?") == b"?"
         assert handshakes.call_count == 1
-
-
-def refusal(*_):
-    return web.Response(status=503)
 
 
 @pytest.mark.parametrize("method", ["query", "submit"])

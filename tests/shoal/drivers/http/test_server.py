@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import time
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import aiohttp
@@ -12,6 +13,7 @@ from aiohttp import web
 
 from raft import Config
 from shoal.drivers.http import availability, connections, serve_clients, transfers
+from shoal.drivers.http.routes import Routes
 from shoal.net import listeners
 from shoal.net.certificates import Pair
 from tests.support.http_clients import (
@@ -186,14 +188,17 @@ async def test_stalled_headers_end_but_an_idle_connection_stays():
 
 
 @on_loop
-async def test_malformed_requests_cause_one_warning(caplog):
+async def test_malformed_requests_cause_one_warning_for_each_kind(caplog):
     async with Cluster() as cluster:
         caplog.clear()
+        reader, writer = await cluster.connect()
+        writer.write(b"\x16\x03\x01 TLS on a plain port\r\n\r\n")
+        await read_to_end(reader)
         for _ in range(5):
             reader, writer = await cluster.connect()
             writer.write(b"POST /query HTTP/1.1\r\nContent-Length: x\r\n\r\n")
             assert b" 400 " in await read_to_end(reader)
-        assert [each.name for each in caplog.records] == ["shoal.raft"]
+        assert [each.name for each in caplog.records] in (["shoal.raft"], ["shoal.raft"] * 2)
 
 
 # --- crowds
@@ -229,6 +234,38 @@ async def test_a_crowd_waits_in_a_queue_and_those_that_have_left_cost_nothing(tm
         assert len(turns) == 20
         assert max(map(turns.count, turns)) <= 5
         assert all(each.recv(1) == b"\x16" for each in crowd[::10])
+
+
+@on_loop
+async def test_a_waiting_client_may_send_little(tmp_path, monkeypatch):
+    monkeypatch.setattr(connections.Connections, "shake_hands", lambda _: asyncio.sleep(60))
+    async with Cluster(tmp_path) as cluster:
+        reader, writer = await cluster.connect(raw=True)
+        for _ in range(2):
+            writer.write(bytes(20_000))
+            await asyncio.sleep(0.05)
+        assert await asyncio.wait_for(read_to_end(reader), 5) == b""
+
+
+@on_loop
+async def test_nothing_is_written_to_a_client_that_has_left(tmp_path, opened, caplog):
+    async with Cluster(tmp_path) as cluster:
+        await (await cluster.client()).query(READ)
+        [connection] = opened()
+        connection.abort()
+        caplog.clear()
+        for _ in range(10):
+            connection.write(b"late")  # asyncio would warn
+        assert not caplog.records
+
+
+@on_loop
+async def test_a_request_of_a_client_that_has_left_is_not_handled():
+    async with Cluster() as cluster:
+        server = cluster.servers["a"]
+        [track] = Routes(server, availability.Availability(server), 1).application().middlewares
+        with pytest.raises(web.HTTPServiceUnavailable):
+            await track(SimpleNamespace(transport=None), pytest.fail)
 
 
 @on_loop
