@@ -16,8 +16,8 @@ IDs and tombstones.
 # - `notices`: the messages between hosts outside Raft; `inbox` handles them; `disks`: lost disks.
 # - `changes/`: `requests` and `repairs` are the pending calls, and `mover` is the leader's part.
 #   `bootstrap` builds a group's first state, and `transfers` limits concurrent snapshots.
-# - `removal/`: `tombstones` and `fences` keep replicas from returning, and `announcements` repeats
-#   their notices.
+# - `removal/`: `tombstones` and `fences` keep replicas from returning. `removals` tells the other
+#   hosts, `announcements` repeats the notices, and `drop_calls` wait for the confirmations.
 # - `monitoring/`: `heartbeats` between hosts, each replica's `health`, and the `monitor` of both.
 # - `overload/`: the `admission` of requests, and the `pacing` of elections.
 # - For a simple loop: `draining` and `driver` implement `pump`.

@@ -95,7 +95,7 @@ class DiskChecks(Generic[M]):
             return
         recorded = dict(zip(notice.servers, notice.disks, strict=False)).get(old.replica, own)
         if recorded not in (own, _DOUBTED):
-            tombstones.withdraw_drop(notice.group, old)
+            self._replicas.removals.withdraw_drop(notice.group, old)
             self._replicas.save(notice.group)
 
     def on_missing(self, group: Group[M], notice: Missing, disk: str, now: float) -> None:

@@ -612,7 +612,8 @@ class Groups(NoShallowCopy, Generic[M]):
             self._next_group_due(),
             self._outgoing.due,
             self._incoming.due,
-            self._replicas.tombstones.due,
+            self._replicas.removals.announcements.due,
+            self._replicas.drop_calls.due,
             self._replicas.fences.announcements.due,
             max(self._now, self._pacer.due),
             math.inf if self._monitor is None else self._monitor.due,
@@ -641,7 +642,8 @@ class Groups(NoShallowCopy, Generic[M]):
         now = self._clock(now)
         if self._monitor is not None and self._monitor.due <= now:
             self._monitor.handle_timeout(now)
-        self._replicas.tombstones.handle_timeout(now)
+        self._replicas.removals.announcements.handle_timeout(now)
+        self._replicas.drop_calls.handle_timeout(now)
         self._replicas.fences.announcements.handle_timeout(now)
         while self._next_group_due() <= now:
             group = self._groups[heappop(self._deadlines)[1]]

@@ -48,7 +48,7 @@ class Inbox(Generic[M]):
         replicas, name = self._replicas, notice.group
         group = replicas.groups.get(name)
         if type(notice) is Gone:
-            if replicas.tombstones.on_gone(notice, now):
+            if replicas.removals.on_gone(notice, now):
                 replicas.save(name)
         elif type(notice) is Members:
             self._on_members(notice, disk, now)
@@ -176,7 +176,7 @@ class Inbox(Generic[M]):
         elif last is not None and last.view.index < view.index == DROPPED:
             # A tombstone has no disk IDs, so the members must check a sender that has no state.
             if view.has_formed or not last.view.has_formed:
-                tombstones.add_dropped(name, last.replica, view, (), now)
+                replicas.removals.add_dropped(name, last.replica, view, (), now)
                 replicas.save(name)
         elif last is None or not last.covers(notice.to, cluster_id):
             tombstones.add(name, notice.to, view, was_hosted=False)

@@ -61,7 +61,9 @@ from raft.groups.group import (
 from raft.groups.identity import DROPPED, HISTORY_MAX, Fence, Record, View, host_of, rank
 from raft.groups.notices import DISK_ID_SIZE, FenceResponse, Gone, Invite, Missing
 from raft.groups.outputs import GroupOutput, Output, OwnContext, ReplicaFailed
+from raft.groups.removal.drop_calls import DropCalls
 from raft.groups.removal.fences import Fenced, Fences
+from raft.groups.removal.removals import Removals
 from raft.groups.removal.tombstones import Tombstones
 from raft.membership.configuration import NO_MEMBERS
 from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, SendMessage
@@ -103,7 +105,9 @@ class Replicas(Generic[M]):
         self.unpolled: OrderedDict[str, Group[M]] = OrderedDict()
         self.unarmed: dict[str, Group[M]] = {}
         self.down: dict[str, None] = {}
-        self.tombstones = Tombstones(batches, self.down)
+        self.tombstones = Tombstones()
+        self.removals = Removals(self.tombstones, batches, self.down)
+        self.drop_calls = DropCalls(self.tombstones, self.removals.announcements, batches)
         self.fences = Fences(batches, self.down, self._views)
         self._batches = batches
         self._budget = budget
@@ -126,7 +130,8 @@ class Replicas(Generic[M]):
                 raise ValueError(f"the storage belongs to the host {min(owners)!r}, not {host!r}")
         self._batches.disk = records.pop(DISK, _EMPTY).cluster_id
         for name, record in records.items():
-            self.tombstones.load(name, record.tombstones, now)
+            self.tombstones.load(name, record.tombstones)
+            self.removals.resume(name, now)
             self.fences.load(name, record.fences, now)
         for key, record in sorted(records.items(), key=lambda item: rank(item[1].replica)):
             if (name := group_of(key)) == key:
@@ -197,7 +202,7 @@ class Replicas(Generic[M]):
         if (replica := self.stopped.get(name)) is not None and replica.phase is RESUMING:
             del self.stopped[name]
             self._launch(name, replica.record, None, now)
-        self.tombstones.finish_drops(name)
+        self.drop_calls.finish(name)
         items = self._waiting.pop(name, [])
         for item in sorted(items, key=lambda item: isinstance(item, tuple)):
             if not isinstance(item, tuple):
@@ -294,7 +299,7 @@ class Replicas(Generic[M]):
             raise ValueError(f"all groups must use the server ID {self.host!r}, not {raft.id!r}")
         self.host = self.host if may_differ else host_of(raft.id)
         if record != _EMPTY:
-            self.tombstones.load(name, record.tombstones, None)
+            self.tombstones.load(name, record.tombstones)
             self._batches.store(name, record)  # tells the storage that the tombstones were checked
         self._run(name, machine, evolve(record, tombstones=(), fences=()), now)
 
@@ -528,7 +533,7 @@ class Replicas(Generic[M]):
             view = tombstone.view
             is_replaced = view.cluster_id in successor.record.predecessors
             if is_replaced and 0 < view.generation < generation and view.index != DROPPED:
-                self.tombstones.add_dropped(name, tombstone.replica, view, (), now)
+                self.removals.add_dropped(name, tombstone.replica, view, (), now)
                 self.save(name)
         record, hosts = successor.record, successor.record.backup_hosts
         for subject in record.predecessors:
@@ -589,7 +594,7 @@ class Replicas(Generic[M]):
             if any(own.excludes(each, replica.cluster_id) for each in view.configuration.members):
                 view = evolve(view, configuration=own.configuration)  # the newer one
             contacts = (*own.configuration.members, replica.record.inviter or replica.id)
-            self.tombstones.add_dropped(name, replica.id, view, contacts, now)
+            self.removals.add_dropped(name, replica.id, view, contacts, now)
         else:
             is_stray = rank(replica.id)[1] == 1 and view.has_formed and not own.has_formed
             was_hosted = not (is_stray or _has_lost_disk(replica))
@@ -619,14 +624,14 @@ class Replicas(Generic[M]):
         if generation > max([-1, *replicas, *tombstones]):
             raise KeyError(f"this host has had no replica of generation {generation} of {name!r}")
         if (replica := replicas.get(generation)) is not None:
-            self.tombstones.await_drop(name, replica.id, replica.cluster_id, request)
+            self.drop_calls.add(name, replica.id, replica.cluster_id, request)
             view = replica.view  # The group of a replica that has lost its disk runs elsewhere.
             self.remove(
                 replica, view if _has_lost_disk(replica) else evolve(view, index=DROPPED), now
             )
         elif (old := tombstones.get(generation)) is not None:
-            self.tombstones.await_drop(name, old.replica, old.view.cluster_id, request)
-            self.tombstones.add_dropped(name, old.replica, old.view, (), now)
+            self.drop_calls.add(name, old.replica, old.view.cluster_id, request)
+            self.removals.add_dropped(name, old.replica, old.view, (), now)
             self.save(name)
         elif request.context is not None:
             reason = f"this host does not know generation {generation}"
@@ -662,7 +667,7 @@ class Replicas(Generic[M]):
         if {group.id, *previous.members}.issubset(group.configuration.members):
             return  # No replica has left.
         if self.is_managed:
-            self.tombstones.announce(group.name, group.id, previous.members, group.view, now)
+            self.removals.announce(group.name, group.id, previous.members, group.view, now)
         may_be_removed = self.is_managed or group.id in group.raft.configuration.removed
         if may_be_removed and group.view.excludes(group.id, group.cluster_id):
             self.on_excluded(group, group.view, now)

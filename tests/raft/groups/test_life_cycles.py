@@ -267,7 +267,7 @@ def test_failed_moves_to_a_dead_host_leave_one_notice():
     for _ in range(3):
         assert "rolled back" in hosts.ask("a", "move", "c", "d", timeout=1.0).reason
 
-    assert len(hosts.machines["a"]._replicas.tombstones.announcements._hosts["d"].notices) == 1
+    assert len(hosts.machines["a"]._replicas.removals.announcements._hosts["d"].notices) == 1
 
 
 def test_the_newest_notice_is_repeated_until_its_own_acknowledgement():
