@@ -112,10 +112,11 @@ class Cluster(AsyncExitStack):
             writer.close()
 
         async def handle(reader, writer):
-            self.callback(writer.transport.abort)
+            self.callback(lambda: writer.transport.abort())  # noqa: PLW0108
             with suppress(OSError, asyncio.CancelledError):
                 if (name := await choose()) is None:
                     await reader.read()
+                    writer.close()
                     return
                 back_reader, back_writer = await self.connect(name, raw=True)
                 await asyncio.gather(pipe(reader, back_writer), pipe(back_reader, writer))

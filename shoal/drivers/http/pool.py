@@ -34,7 +34,7 @@ _CONNECTIONS_MAX: Final = 16
 #: Seconds after which an idle connection is closed.
 _IDLE: Final = 600.0
 #: The limit on one dial.
-_DIAL: Final = aiohttp.ClientTimeout(connect=30)
+_DIAL: Final = aiohttp.ClientTimeout(sock_connect=30)
 #: A call stops waiting for a connection this many seconds before its caller stops waiting for it.
 _MARGIN: Final = 0.1
 #: The parts in which a call waits for a dial.
@@ -43,8 +43,8 @@ _STEPS: Final = 10
 _DIALS_MAX: Final = 3
 #: The longest patience after a slow dial, in seconds.
 _PATIENCE_MAX: Final = 10.0
-#: The longest pause before a dial, in seconds.
-_PAUSE_MAX: Final = 1.5
+#: The pause before a dial grows with the outage, within these seconds.
+_PAUSE_MIN, _PAUSE_MAX = 0.25, 1.5
 #: aiohttp warns of a larger body, unless it is a file.
 _BYTES_MAX: Final = 1 << 20
 
@@ -152,7 +152,7 @@ class Pool(Collection[str]):
                 self._checked_url(name, path),
                 data=data if len(data) <= _BYTES_MAX else BytesIO(data),
                 ssl=self._certificates is None or self._certificates.contexts()[1],
-                timeout=aiohttp.ClientTimeout(connect=wait),
+                timeout=aiohttp.ClientTimeout(sock_connect=wait),  # read only by `connect`
                 allow_redirects=False,
                 skip_auto_headers=("Accept", "Accept-Encoding", "User-Agent"),
             ) as response:
@@ -218,7 +218,7 @@ class Pool(Collection[str]):
             self._links = {k: v for k, v in self._links.items() if v.dials or v.is_open()}
             link = self._links[address] = _Link()
         try:
-            async with timeouts.timeout(timeout.connect):
+            async with timeouts.timeout(timeout.sock_connect):
                 if not link.is_open():
                     await self._await_dial(link, connect)
                 # After a silence, the idle connections probably lead to the same dead server.
@@ -238,8 +238,9 @@ class Pool(Collection[str]):
         # A lone address may be a balancer's, where another dial reaches another server.
         if len(link.dials) < (_DIALS_MAX if len(self._urls) == 1 and not is_awaited else 1):
             now, pause = time.monotonic(), 0.0
-            if self._failures >= len(self._urls):
-                pause = self._rng.uniform(0.5, 1) * min(now - self._failing_since, _PAUSE_MAX)
+            if self._failures > len(self._urls):
+                outage = now - self._failing_since
+                pause = self._rng.uniform(0.5, 1) * min(_PAUSE_MIN + outage, _PAUSE_MAX)
             link.paused_until = now + pause
             link.dials.add(dial := asyncio.create_task(self._dial(link, connect, pause)))
             dial.add_done_callback(link.dials.remove)

@@ -9,7 +9,7 @@ import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from ssl import SSLContext
+from ssl import PROTOCOL_TLS_CLIENT, SSLContext
 from typing import Any, Final
 
 from aiohttp import web
@@ -74,8 +74,8 @@ async def serve_clients(
     if not 0 < answer_max <= RESULT_MAX:
         raise ValueError(f"answer_max must be from 1 to {RESULT_MAX} bytes, not {answer_max}")
     certificates = read_security(tls, plaintext=plaintext)
-    if certificates is not None:
-        certificates.accepting()  # fails for a client's context
+    if isinstance(tls, SSLContext) and (tls.protocol is PROTOCOL_TLS_CLIENT or tls.check_hostname):
+        raise ValueError("tls: a server needs ssl.PROTOCOL_TLS_SERVER, and check_hostname=False")
     availability, log = Availability(server), ServerLog(server.name)
     application = Routes(server, availability, answer_max).application()
     application.add_routes(routes)

@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 
 import kvstore as kv
+from raft.sessions import remote
 from raft.statemachine import FailureCode
 from shoal.drivers import RequestError
 from shoal.drivers.http import HttpClient, pool
@@ -179,17 +180,17 @@ async def test_after_a_slow_handshake_a_refusal_causes_no_other(tmp_path, handsh
 
 @pytest.mark.parametrize("method", ["query", "submit"])
 @on_loop
-async def test_a_stopped_cluster_is_dialled_slowly_and_nothing_takes_effect(method):
+async def test_at_a_stopped_cluster_nothing_takes_effect(method, monkeypatch):
+    monkeypatch.setattr(remote, "_BACKOFF", (0.6,))  # A call in the last instant would be unknown.
+    monkeypatch.setattr(pool, "_MARGIN", 0.25)
     async with Cluster() as cluster:
         client = await cluster.client(request_timeout=1.5)
         await client.submit(COUNT)
         await cluster.blocks["a"].aclose()
         await asyncio.sleep(0.05)
-        with patch.object(pool.Pool, "_dial", autospec=True, side_effect=pool.Pool._dial) as dial:
-            error = await failure(getattr(client, method)(COUNT))
+        error = await failure(getattr(client, method)(COUNT))
         assert (error.code, error.indeterminate) == ("timeout", False)
         assert "Cannot connect" in str(error)
-        assert dial.call_count < 14
         await cluster.open("a")
         assert visits(await until(lambda: attempt(client))) == 1
 

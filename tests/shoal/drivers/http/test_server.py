@@ -363,7 +363,7 @@ async def test_the_end_finishes_the_requests_and_closes_every_connection(tmp_pat
     [
         ({}, ValueError, "exactly one of"),
         ({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)}, ValueError, "CERT_REQUIRED"),
-        ({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}, ssl.SSLError, "PROTOCOL_TLS_CLIENT"),
+        ({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}, ValueError, "PROTOCOL_TLS_SERVER"),
         ({"plaintext": True, "answer_max": 0}, ValueError, "answer_max must be from 1"),
         ({"plaintext": True, "answer_max": 1 << 30}, ValueError, "answer_max must be from 1"),
         ({"plaintext": True}, OSError, "in use"),
