@@ -11,7 +11,7 @@ from attrs import asdict, evolve, frozen
 from kvstore.commands import Command, Configure, DropQuota, Put, SetQuota
 from kvstore.config import INTEGER_MAX, Config
 from kvstore.refusals import CasMismatch
-from kvstore.results import ConfigureOk, PutOk, Result, Success
+from kvstore.results import ConfigureOk, Ok, PutOk, Result
 from shoal.coordination.backend import expect
 from shoal.coordination.election import Election
 from shoal.coordination.errors import NoAnswer
@@ -176,8 +176,10 @@ class LimitSetter:
                 return
             if isinstance(command, Configure):
                 await self._configure(read, command.config)
+            elif isinstance(command, Put):
+                expect(await backend.write(command), PutOk)
             else:
-                expect(await backend.write(command), Success)
+                expect(await backend.write(command), Ok)
 
     async def _configure(self, expected: Config, new: Config) -> None:
         """Replace the configuration, and restore what another client changed since the read."""
