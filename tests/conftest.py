@@ -90,7 +90,6 @@ NEEDS_EXTRAS = (
     "tests/shoal/examples/test_second_start.py",
     "tests/shoal/examples/test_websocket.py",
     "tests/test_api_changes.py",
-    "tests/test_performance_page.py",
     "tests/test_pickling.py",
     "tests/test_site.py",
 )

@@ -88,7 +88,9 @@ class Etcd:
         from shoal.etcd_api import pb  # noqa: PLC0415
 
         self.pb, self.error = pb, grpc.RpcError
-        addresses = [url.removeprefix("https://") for url in random.sample([*urls.values()], len(urls))]
+        addresses = [
+            url.removeprefix("https://") for url in random.sample([*urls.values()], len(urls))
+        ]
         authority, certificate, key = (Path(name).read_bytes() for name in FILES)
         secrets = grpc.ssl_channel_credentials(authority, key, certificate)
         options = [
@@ -208,7 +210,9 @@ async def main(system, urls, mode, *arguments):
         else:
             work, *numbers = arguments
             clients = [kind({name: url}, stack) for name, url in urls.items()]
-            print(fmean([await rate(each, work, *map(int, numbers)) for each in clients]), flush=True)
+            print(
+                fmean([await rate(each, work, *map(int, numbers)) for each in clients]), flush=True
+            )
 
 
 if __name__ == "__main__":

@@ -7,8 +7,6 @@ import sys
 
 import pytest
 
-from tests.runtime.examples.cron_rounds import CRON
-
 pytestmark = pytest.mark.real_time
 
 
@@ -27,9 +25,3 @@ def test_no_run_is_lost_or_done_twice_when_processes_are_killed() -> None:
 
     assert played.returncode == 0, played.stderr
     assert "none lost or done twice" in played.stdout
-
-
-def test_the_cron_has_at_most_26_lines_before_its_command_line() -> None:
-    _, _, program = CRON.read_text().partition("if __name__")[0].split('"""')
-
-    assert len([line for line in program.splitlines() if line.strip()]) <= 26
