@@ -93,13 +93,6 @@ SHORT |= {"booking", "lock_holder", "replicated_total", "serf_wiring", "user_eve
 LONG = {
     "apscheduler_leader": ["runs the job"],
     "celery_beat": ["is the leader"],
-    "cluster": ["shoal-5", "python cluster.py &"],
-    "consul": [
-        "Success!",
-        "python consul.py agent -dev -bind=127.0.0.2 -client=127.0.0.2 &",
-        "python consul.py kv put -http-addr=127.0.0.2:8500 greeting hello",
-    ],
-    "coordinates": ["nodes", "python coordinates.py &"],
     "cron": ["does run 2"],
     "fastapi_raft": [
         "caught up",
@@ -110,12 +103,7 @@ LONG = {
     "flask_raft": ["blue,green"],
     "live_settings": ["n3 has .*customer"],
     "raft_service": ["ok\nblue"],
-    "replicated_kv": ["lead", "python replicated_kv.py &"],
     "seats": ["has seat 3"],
-    "serf_agent": [
-        "running",
-        "python serf_agent.py -bind=127.0.0.1:7946 -rpc-addr=127.0.0.1:7373 &",
-    ],
     "sharded_cache": ["blue"],
     "sharded_store": ["'ok'"],
     "toolkit": ["took the lock", "python toolkit.py &"],
@@ -130,7 +118,7 @@ LONG = {
     "work_queue": ["done .* by n3"],
     "zeromq_sqlite": ["(?s)(listens.*){3}"],
 }
-HAVE_DEFAULTS = {"cluster", "coordinates", "replicated_kv", "serf_agent", "toolkit", "trio_driver"}
+HAVE_DEFAULTS = {"toolkit", "trio_driver"}
 
 # Stands in for netcat, which is not always installed.
 NETCAT = "nc() { exec 3<>/dev/tcp/$3/$4 && cat >&3 && head -2 <&3; }"
@@ -163,17 +151,6 @@ def test_help_starts_nothing(name, tmp_path):
 @pytest.mark.parametrize("name", [*sorted(set(LONG) - HAVE_DEFAULTS), "maelstrom_lin_kv", *MODULES])
 def test_missing_arguments_are_reported(name, tmp_path):
     assert launch(name, tmp_path) != 0
-
-
-@pytest.mark.real_time
-def test_the_cluster_example_has_the_flags_of_its_command():
-    # The check of earlier releases reads the example's flags from its source, so it has a copy.
-    example, command = (
-        subprocess.check_output([sys.executable, *program, "--help"], text=True)
-        for program in ([PROGRAMS["cluster"]], ["-m", "shoal", "cluster"])
-    )
-
-    assert example.split("\noptions:")[1] == command.split("\noptions:")[1]
 
 
 @pytest.fixture
@@ -240,8 +217,7 @@ def test_a_program_works_ends_on_ctrl_c_and_leaves_only_ignored_files(name, chec
         )
         for server in reversed(servers):
             os.killpg(server.pid, signal.SIGINT)
-            # A Consul server that stops without leaving exits with 1.
-            assert server.wait(60) in ((1,) if name == "consul" else (0, 130)), log.read_text()
+            assert server.wait(60) in (0, 130), log.read_text()
 
     assert "Traceback" not in log.read_text(), log.read_text()
     assert untracked(checkout) == before
@@ -268,7 +244,7 @@ def test_git_ignores_what_the_manuals_commands_write(checkout):
     files = re.findall(r"(?: > |store backup |snapshot save |--page )(\w+\.[a-z]+)\b", text)
     assert folders
     assert files
-    for name in [*files, "coordinates.png", *(f"{each}/x" for each in [*folders, "secrets", "n1"])]:
+    for name in [*files, *(f"{each}/x" for each in [*folders, "secrets", "n1"])]:
         (checkout / name).parent.mkdir(exist_ok=True)
         (checkout / name).touch()
 

@@ -89,14 +89,10 @@ def test_the_contents_list_every_page():
     assert pages - set(linked) == {"contents.md"}
 
 
-# These scripts only start a command of `shoal`, under the script's own name and flags.
-LAUNCHERS = {"cluster.py", "consul.py", "coordinates.py", "replicated_kv.py", "serf_agent.py"}
-
-
 def test_examples_import_only_documented_modules():
     imported = set()
     for path in (ROOT / "examples").rglob("*.py"):
-        for node in () if path.name in LAUNCHERS else ast.walk(ast.parse(path.read_bytes())):
+        for node in ast.walk(ast.parse(path.read_bytes())):
             if isinstance(node, ast.ImportFrom) and not node.level:
                 imported.add(node.module)
             elif isinstance(node, ast.Import):

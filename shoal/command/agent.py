@@ -9,7 +9,7 @@ from shoal.serf import process
 __all__ = ["main"]
 
 
-def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
+def main(arguments: Sequence[str], program: str) -> int:
     """Run the agent, and return the exit code."""
     allow_many_files()
     collect_less_often()

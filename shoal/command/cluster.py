@@ -60,11 +60,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         metavar="SECONDS",
         help="leave the cluster after this long (default 20)",
     )
-    return play(parser.parse_args(arguments), parser)
-
-
-def play(options: argparse.Namespace, parser: Parser) -> int:
-    """Run the demo cluster for `--duration` seconds or until a signal; return the exit code."""
+    options = parser.parse_args(arguments)
     check(options, parser)
     names = (attribute.name for attribute in Options.__attrs_attrs__)
     chosen = {name: getattr(options, name) for name in names}

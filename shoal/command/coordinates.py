@@ -44,20 +44,8 @@ def main(arguments: Sequence[str], program: str) -> int:
     return play(parser.parse_args(arguments), parser)
 
 
-def play(
-    options: argparse.Namespace, parser: argparse.ArgumentParser, *, needs_picture: bool = True
-) -> int:
-    """Run two Vivaldi simulations, and return the exit code.
-
-    One simulation uses Shoal's default settings, and the other uses Serf's settings. Print a table
-    that compares the results. With `--picture`, also write a plot of the coordinates to a file.
-
-    Args:
-        options: The parsed command-line arguments.
-        parser: The argument parser, which is used to report usage errors.
-        needs_picture: Whether to return exit code 1 when a plot is requested but matplotlib is
-            missing. If false, the exit code is 0 in that case.
-    """
+def play(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
+    """Compare Shoal's default profile with Serf's in a table, and draw any `--picture`."""
     if options.nodes < 2 or options.rounds < 1:
         parser.error("--nodes must be at least 2, and --rounds at least 1")
     model, matrix = latencies(options, parser)
@@ -83,7 +71,7 @@ def play(
         draw(options.picture, simulations, matrix.labels, curves)
     except ImportError:
         print("cannot draw the map: matplotlib is missing: pip install matplotlib")
-        return int(needs_picture)
+        return 1
     except (OSError, ValueError) as error:
         print(f"cannot draw the map: {error}", file=sys.stderr)
         return 1

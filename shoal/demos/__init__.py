@@ -1,1 +1,1 @@
-"""The demonstrations for `shoal cluster`, `shoal coordinates` and `examples/replicated_kv.py`."""
+"""The demonstrations for `shoal cluster` and `shoal coordinates`."""

@@ -8,7 +8,6 @@ import re
 from typing import Any, Final, NoReturn
 
 from memberlist import Address, parse_address
-from shoal.net.addresses import format_address
 from shoal.parsing.arguments import read_keys
 from shoal.parsing.text import parse_key
 from shoal.process.redaction import redact
@@ -147,23 +146,3 @@ def seconds(text: str) -> float:
     if not 0 < value < 1e9:
         raise argparse.ArgumentTypeError(f"{text!r} is not a positive number of seconds")
     return value
-
-
-def parse_peers(text: str) -> dict[str, Address]:
-    """Parse `n1=host:port,n2=host:port` into a mapping from server ID to address.
-
-    >>> parse_peers("n1=10.0.0.1:7001,n2=10.0.0.2:7001")
-    {'n1': ('10.0.0.1', 7001), 'n2': ('10.0.0.2', 7001)}
-    """
-    peers: dict[str, Address] = {}
-    for part in text.split(","):
-        name, equals, address = part.partition("=")
-        host, _, port = address.rpartition(":")
-        if not (name and equals and host and port.isdecimal() and 0 < int(port) < 65536):
-            raise argparse.ArgumentTypeError(f"{part!r} is not of the form id=host:port")
-        if name in peers:
-            raise argparse.ArgumentTypeError(f"the id {name!r} is given twice")
-        if (where := (host, int(port))) in peers.values():
-            raise argparse.ArgumentTypeError(f"the address {format_address(where)} is given twice")
-        peers[name] = where
-    return peers

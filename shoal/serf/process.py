@@ -215,10 +215,10 @@ async def start(arguments: Sequence[str]) -> int:
     return await Process(arguments).run()
 
 
-def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
+def main(arguments: Sequence[str], program: str) -> int:
     """Run the `shoal agent` command in a new event loop; return the exit code."""
     try:
-        return run_server(start(sys.argv[1:] if arguments is None else arguments))
+        return run_server(start(arguments))
     except HelpWanted:
         print(usage(program))
         return 0

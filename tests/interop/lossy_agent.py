@@ -47,4 +47,4 @@ def lossy(loss: float) -> type[Driver[Any]]:
 
 if __name__ == "__main__":
     vars(service)["Driver"] = lossy(float(sys.argv[1]))
-    sys.exit(process.main(sys.argv[2:]))
+    sys.exit(process.main(sys.argv[2:], "shoal agent"))

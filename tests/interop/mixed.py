@@ -12,15 +12,13 @@ import sys
 from pathlib import Path
 from typing import Any, ClassVar
 
-from tests.interop.agents import REPOSITORY, Agent
-
-SCRIPT = REPOSITORY / "examples" / "serf_agent.py"
+from tests.interop.agents import Agent
 
 
 class OurAgent(Agent):
-    """One process of examples/serf_agent.py."""
+    """One process of `shoal agent`."""
 
-    program: ClassVar[tuple[str, ...]] = (sys.executable, str(SCRIPT))
+    program: ClassVar[tuple[str, ...]] = (sys.executable, "-m", "shoal", "agent")
 
 
 KINDS: dict[str, type[Agent]] = {"theirs": Agent, "ours": OurAgent}

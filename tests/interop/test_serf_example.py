@@ -1,4 +1,4 @@
-"""`examples/cluster.py` joins a real Serf pool without disturbing it."""
+"""`shoal cluster` joins a real Serf pool without disturbing it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.interop.agents import REPOSITORY, text, until
+from tests.interop.agents import text, until
 from tests.interop.conftest import StartAgent
 
 pytestmark = pytest.mark.interop
@@ -20,8 +20,7 @@ KEY = bytes(range(16))
 def test_the_main_job_is_a_good_guest(key: bytes | None, agent: StartAgent) -> None:
     """Its members show as alive with tags, then as left; the agent logs no errors."""
     them = agent("them", key=key)
-    script = str(REPOSITORY / "examples" / "cluster.py")
-    line = [sys.executable, script, "--members=2", f"--join={text(them.address)}"]
+    line = [sys.executable, "-m", "shoal", "cluster", "--members=2", f"--join={text(them.address)}"]
     line += ["--duration=4", *([] if key is None else [f"--key={base64.b64encode(key).decode()}"])]
 
     guest = subprocess.Popen(line, stdout=subprocess.PIPE, text=True)

@@ -1,4 +1,4 @@
-"""The example runs as a newcomer would run it."""
+"""`shoal coordinates` runs as a newcomer would run it."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ PNG = b"\x89PNG\r\n\x1a\n"
 
 
 def run(picture: Path, *arguments: str, first: str = "") -> subprocess.CompletedProcess[str]:
-    """Run the example; modules are looked for in the directory `first` before all others."""
+    """Run the command; modules are looked for in the directory `first` before all others."""
     path = ":".join([first or str(ROOT), str(ROOT), *sys.path])
     return subprocess.run(
-        [sys.executable, "examples/coordinates.py", "--picture", str(picture), *arguments],
+        [sys.executable, "-m", "shoal", "coordinates", "--picture", str(picture), *arguments],
         cwd=ROOT,
         env=os.environ | {"PYTHONPATH": path},
         capture_output=True,
@@ -51,7 +51,7 @@ def test_without_matplotlib_the_table_is_printed_and_the_extra_named(tmp_path: P
 
     done = run(tmp_path / "map.png", "--nodes", "2", "--rounds", "1", first=str(tmp_path))
 
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, done.stderr) == (1, "")
     *_, default, serf, last = done.stdout.splitlines()
     assert (default.split()[0], serf.split()[0]) == ("default", "serf")
     assert last == "cannot draw the map: matplotlib is missing: pip install matplotlib"

@@ -1,4 +1,4 @@
-"""`examples/consul.py` runs an agent and does not shadow the third-party `consul` package."""
+"""`shoal consul agent` as a process."""
 
 from __future__ import annotations
 
@@ -20,14 +20,12 @@ from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 
-EXAMPLES = Path(__file__).parents[3] / "examples"
-
 
 @pytest.mark.slow
 def test_the_program_introduces_itself_and_runs(tmp_path: Path) -> None:
     number = tmp_path / "pid"
     ports = [f"-{name}-port=0" for name in ("http", "dns", "server", "serf-lan", "serf-wan")]
-    command = [sys.executable, str(EXAMPLES / "consul.py"), "agent", "-dev", "-node=n1", *ports]
+    command = [sys.executable, "-m", "shoal", "consul", "agent", "-dev", "-node=n1", *ports]
     command.append(f"-pid-file={number}")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as agent:
         assert agent.stdout is not None
@@ -61,7 +59,7 @@ def test_an_agent_that_cannot_listen_names_the_flag_to_change() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         ports = [f"-{name}-port=0" for name in ("http", "dns", "server", "serf-wan")]
-        command = [sys.executable, str(EXAMPLES / "consul.py"), "agent", "-dev", *ports]
+        command = [sys.executable, "-m", "shoal", "consul", "agent", "-dev", *ports]
         command.append(f"-serf-lan-port={port}")
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
 
@@ -70,16 +68,6 @@ def test_an_agent_that_cannot_listen_names_the_flag_to_change() -> None:
         f"==> can't listen on 127.0.0.1:{port}: Address already in use; "
         "set -bind to another address\n"
     )
-
-
-@pytest.mark.slow
-def test_the_third_party_consul_package_is_not_shadowed() -> None:
-    path = os.pathsep.join([str(EXAMPLES), *filter(None, [os.environ.get("PYTHONPATH")])])
-    command = [sys.executable, "-c", "import consul; print(consul.Consul.__name__)"]
-    environment = os.environ | {"PYTHONPATH": path}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-
-    assert (done.stdout, done.stderr) == ("Consul\n", "")
 
 
 @pytest.mark.slow

@@ -9,10 +9,8 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from random import Random
 
-import cluster
 import msgpack
 import pytest
 
@@ -26,19 +24,19 @@ from memberlist import (
     Memberlist,
     SendDatagram,
 )
+from shoal.command.main import main
 from shoal.demos.cluster.freezable import Freezable
 from shoal.demos.cluster.serf_protocol import SerfGuest
 from tests.support.hosts import Running
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-SCRIPT = Path(__file__).parents[3] / "examples" / "cluster.py"
 
 KEY = bytes(range(32))
 
 
 def command(*arguments: str) -> list[str]:
-    return [sys.executable, str(SCRIPT), *arguments]
+    return [sys.executable, "-m", "shoal", "cluster", *arguments]
 
 
 def run(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -178,11 +176,11 @@ def test_a_bad_argument_gets_one_line_and_code_2(
     arguments: tuple[str, ...], words: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
-        raise SystemExit(cluster.main(arguments))
+        raise SystemExit(main(["cluster", *arguments]))
 
     shown = capsys.readouterr()
     assert (ended.value.code, shown.out) == (2, "")
-    assert shown.err.startswith("cluster.py: ")
+    assert shown.err.startswith("shoal cluster: ")
     assert words in shown.err
     assert shown.err.count("\n") == 1
 
@@ -193,19 +191,9 @@ def test_a_pool_that_does_not_answer_gets_one_line_and_code_1(pool: Running[Memb
     alone, keyless = run("--join", nobody), run("--join", host)
 
     assert (alone.returncode, keyless.returncode) == (1, 1)
-    assert alone.stderr == "cluster.py: can't join 127.0.0.1:1: unreachable\n"
-    assert keyless.stderr.startswith(f"cluster.py: can't join {host}: ")
+    assert alone.stderr == "shoal cluster: can't join 127.0.0.1:1: unreachable\n"
+    assert keyless.stderr.startswith(f"shoal cluster: can't join {host}: ")
     assert keyless.stderr.count("\n") == 1
-
-
-def test_the_command_runs_as_a_module_from_any_directory(tmp_path: Path) -> None:
-    root = SCRIPT.parent.parent
-    as_module = [sys.executable, "-m", "examples.cluster", "--help"]
-
-    for line, folder in ((as_module, root), (command("--help"), tmp_path)):
-        ended = subprocess.run(line, cwd=folder, capture_output=True, text=True, check=False)
-        assert ended.returncode == 0
-        assert "--join HOST:PORT" in ended.stdout
 
 
 # --- the parts -------------------------------------------------------------------------------

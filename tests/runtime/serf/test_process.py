@@ -27,7 +27,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-SCRIPT = Path(__file__).parents[3] / "examples" / "serf_agent.py"
 
 TIMEOUT = 60.0
 
@@ -37,8 +36,8 @@ class Process:
 
     def __init__(self, *flags: str, ready: bool = True) -> None:
         self.address, self.rpc = free_place(), free_place()
-        line = [sys.executable, str(SCRIPT), f"-bind={self.address}", f"-rpc-addr={self.rpc}"]
-        line += ["-profile=local", *flags]
+        line = [sys.executable, "-m", "shoal", "agent", f"-bind={self.address}"]
+        line += [f"-rpc-addr={self.rpc}", "-profile=local", *flags]
         self._process = subprocess.Popen(
             line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )
@@ -146,7 +145,7 @@ def test_an_invalid_flag_is_reported_in_one_line(start: Any, tmp_path: Path) -> 
     unread = start(f"-tags-file={bad_tags}", ready=False)
 
     assert bad_flag.end() == 1
-    assert bad_flag.said == "serf_agent.py: unknown flag -bogus (see -help)\n"
+    assert bad_flag.said == "shoal agent: unknown flag -bogus (see -help)\n"
     assert bad_file.end() == 1
     assert "==> can't read the keyring file" in bad_file.said
     assert unread.end() == 1
@@ -178,7 +177,7 @@ def test_help_is_not_an_error(start: Any) -> None:
     agent = start("-help", ready=False)
 
     assert agent.end() == 0
-    assert agent.said.startswith("usage: serf_agent.py")
+    assert agent.said.startswith("usage: shoal agent")
 
 
 # --- living -----------------------------------------------------------------------------------
