@@ -83,7 +83,6 @@ def test_racing_front_ends_sell_each_seat_once():
 # --- every program
 
 PROGRAMS = {path.stem: path for path in example_programs()}
-MODULES = ["examples.service.client", "examples.service.server"]
 
 #: These end by themselves, or have a test of their own below.
 SHORT = {"counter", "failure_detection", "keys_and_locks", "latency_estimates", "maelstrom_lin_kv"}
@@ -125,8 +124,7 @@ NETCAT = "nc() { exec 3<>/dev/tcp/$3/$4 && cat >&3 && head -2 <&3; }"
 
 
 def launch(name, folder, *arguments):
-    program = ["-m", name] if name in MODULES else [PROGRAMS[name]]
-    command = [sys.executable, *program, *arguments]
+    command = [sys.executable, PROGRAMS[name], *arguments]
     done = subprocess.run(
         command, cwd=folder, input="", capture_output=True, text=True, timeout=60, check=False
     )
@@ -142,13 +140,13 @@ def test_every_program_is_tried():
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("name", [*PROGRAMS, *MODULES])
+@pytest.mark.parametrize("name", PROGRAMS)
 def test_help_starts_nothing(name, tmp_path):
     assert launch(name, tmp_path, "--help") == 0
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("name", [*sorted(set(LONG) - HAVE_DEFAULTS), "maelstrom_lin_kv", *MODULES])
+@pytest.mark.parametrize("name", [*sorted(set(LONG) - HAVE_DEFAULTS), "maelstrom_lin_kv"])
 def test_missing_arguments_are_reported(name, tmp_path):
     assert launch(name, tmp_path) != 0
 

@@ -264,7 +264,7 @@ class ZookeeperCluster(Cluster):
 
 
 class ServiceCluster(Cluster):
-    """`examples/service`, with clients on each host."""
+    """The servers of `service/`, with clients on each host."""
 
     # An election takes up to two seconds, and a split vote as long again.
     gaps_max: ClassVar[Mapping[str, float]] = {
@@ -274,9 +274,8 @@ class ServiceCluster(Cluster):
     recovery_max = 15.0
 
     def __init__(self, folder: Path, seed: int, tag: str = "shoal-service") -> None:
-        subprocess.run(
-            ROOT / "examples/service/secrets.sh", cwd=folder, check=True, stderr=subprocess.DEVNULL
-        )
+        script = ROOT / "tests/nemesis/service/secrets.sh"
+        subprocess.run(script, cwd=folder, check=True, stderr=subprocess.DEVNULL)
         super().__init__(folder, seed, tag)
 
     def lines(self, name: str) -> list[list[str]]:
@@ -287,7 +286,7 @@ class ServiceCluster(Cluster):
         if name not in self.servers:
             return [clients]
         directory = str(self.directory(name))
-        server = ["example", name, str(self.folder), "--directory", directory, name, directory]
+        server = ["server", name, str(self.folder), "--directory", directory, name, directory]
         server += [f"{address[each]}:7000" for each in (name, *self.servers)]
         return [[*server, f"--secrets={self.folder / 'secrets'}"], clients]
 

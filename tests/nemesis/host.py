@@ -24,7 +24,7 @@ def main() -> None:
     """Run until SIGTERM. A server whose disk failed exits, so that its supervisor restarts it."""
     parser = argparse.ArgumentParser()
     add = parser.add_argument
-    add("kind", choices=("node", "etcd", "zookeeper", "service", "command", "example"))
+    add("kind", choices=("node", "etcd", "zookeeper", "service", "command", "server"))
     add("name")
     add("folder", type=Path)
     add("--seed", default="")
@@ -40,11 +40,11 @@ def main() -> None:
         from shoal.command.main import main as run  # noqa: PLC0415
 
         sys.exit(run(command))
-    if options.kind == "example":
+    if options.kind == "server":
         load.limit_capacity(options.folder)
         reads.install(options.folder, options.name)
         sys.argv[1:] = command
-        runpy.run_module("examples.service.server", run_name="__main__")
+        runpy.run_module("tests.nemesis.service.server", run_name="__main__")
         return
     asyncio.run(live(options))
 
@@ -115,7 +115,7 @@ async def open_zookeeper(options: argparse.Namespace) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def open_service(options: argparse.Namespace) -> AsyncIterator[Store]:
-    """Connect to the servers of `examples/service`."""
+    """Connect to the servers of `service/`."""
     from tests.nemesis.service_store import ServiceStore  # noqa: PLC0415
 
     async with aclosing(ServiceStore(options.folder, options.join)) as store:

@@ -1,4 +1,4 @@
-"""An open-loop load on `examples/service`: calls arrive whether or not earlier ones have ended.
+"""An open-loop load on `service/`: calls arrive whether or not earlier ones have ended.
 
 Each server sleeps in `apply` for each call, so the capacity does not depend on the machine.
 """
@@ -99,7 +99,7 @@ async def offer(folder: Path, fault: Phase, urls: Sequence[str], rng: Random) ->
     """Make calls before, during and after a fault."""
     import aiohttp  # noqa: PLC0415  # Other kinds of cluster do not need it.
 
-    from examples.service.tls import context  # noqa: PLC0415
+    from tests.nemesis.service.tls import context  # noqa: PLC0415
 
     async def call(servers: Sequence[str]) -> Call:
         began = time.monotonic() - origin

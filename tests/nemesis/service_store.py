@@ -1,4 +1,4 @@
-"""The clients' store interface for `examples/service`.
+"""The clients' store interface for `service/`.
 
 Reads, plain writes and `fence` use the HTTP front of any server. All else uses the remote client.
 """
@@ -19,10 +19,10 @@ import aiohttp
 from attrs import define
 
 import kvstore as kv
-from examples.service.client import Client
 from raft.sessions import CommandFailed
 from tests.nemesis.history import Change
 from tests.nemesis.reads import lagging
+from tests.nemesis.service.client import Client
 from tests.nemesis.stores import Held, Nothing, Unsure, WatchLost
 
 TIMEOUT = aiohttp.ClientTimeout(total=3)
@@ -45,7 +45,7 @@ class ServiceStore:
 
     def __init__(self, folder: Path, servers: str) -> None:
         urls = dict(each.split("=") for each in servers.split(","))
-        self._client = Client(folder / "secrets", urls, connections=0)  # unlimited, for overload
+        self._client = Client(folder / "secrets", urls)
         self._http, self.aclose = self._client.http, self._client.aclose
         self._folder, self._by_name = folder, urls
         self._urls = cycle(urls.values())

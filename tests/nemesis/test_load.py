@@ -1,4 +1,4 @@
-"""`examples/service` under an open-loop load with impatient, retrying callers."""
+"""The service under an open-loop load with impatient, retrying callers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`examples/service`, and so `RaftDriver`, under fault injection."""
+"""The service, and so `RaftDriver`, under fault injection."""
 
 from __future__ import annotations
 

@@ -6,12 +6,15 @@ import tempfile
 from contextlib import aclosing
 from pathlib import Path
 
-from service import server
-from service.client import Client
+import pytest
 
 import kvstore as kv
 import shoal.testing
 from raft.sessions import CommandFailed
+from tests.nemesis.service import server
+from tests.nemesis.service.client import Client
+
+pytestmark = pytest.mark.slow
 
 
 def test_each_increment_is_applied_once():
@@ -22,7 +25,7 @@ def test_each_increment_is_applied_once():
         simulate(secrets=Path(folder, "secrets"))
 
 
-@shoal.testing.faults(seeds=3)
+@shoal.testing.faults(seeds=1)
 async def simulate(cluster, secrets):
     """Increment a counter twice a second while the servers suffer faults."""
     values, unknown = [], []

@@ -1,1 +1,1 @@
-"""A key-value service on `shoal.drivers.RaftDriver`; see docs/how-to/asyncio-service.md."""
+"""A key-value service on `RaftDriver` with an HTTPS front: the cluster of `--kind service`."""

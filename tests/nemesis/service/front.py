@@ -1,14 +1,12 @@
-"""The HTTP front: remote clients, keys for `curl`, a lock, and the operator's pages."""
+"""The HTTP front: remote clients, keys, watches, a lock, and the readiness check."""
 
 import asyncio
 import json
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from attrs import asdict
 
 import kvstore as kv
 import shoal
@@ -108,30 +106,13 @@ def lock_routes(store: shoal.Coordinator) -> web.RouteTableDef:
     return routes
 
 
-def operator_routes(server: RaftDriver[Any], retire: Callable[[], object]) -> web.RouteTableDef:
-    """Return the routes for operators."""
+def ready_route(server: RaftDriver[Any]) -> web.RouteTableDef:
+    """Return the route of the readiness check."""
     routes = web.RouteTableDef()
-
-    @routes.get("/backup")
-    async def backup(request: web.Request) -> web.Response:
-        return web.Response(body=await server.backup(local="local" in request.query))
-
-    @routes.get("/status")
-    async def status(_: web.Request) -> web.Response:
-        return web.json_response(asdict(server.status()))
 
     @routes.get("/ready")
     async def ready(_: web.Request) -> web.Response:
         reason = server.why_not_ready()
         return web.Response(status=503 if reason else 200, text=reason)
-
-    @routes.get("/metrics")
-    async def metrics(_: web.Request) -> web.Response:
-        return web.Response(text=server.metrics())
-
-    @routes.post("/retire")
-    async def leave(_: web.Request) -> web.Response:
-        retire()
-        return web.Response(status=202)
 
     return routes

@@ -2,10 +2,6 @@
 # Create ./secrets: the servers' and the clients' certificates, and the gossip key.
 # The name in a certificate matters only to curl; the service trusts the certificate itself.
 set -e
-if [ $# -gt 0 ]; then
-  echo "usage: $0 (creates ./secrets, with the certificates and the gossip key)"
-  case $1 in -h | --help) exit 0 ;; *) exit 2 ;; esac
-fi
 umask 077
 mkdir secrets
 for role in server client; do

@@ -8,7 +8,6 @@ import argparse
 import asyncio
 import logging
 import signal
-import sys
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
@@ -20,12 +19,8 @@ from serfevents import Member
 from shoal import DriverCoordinator
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, RaftDriver, TcpTransport
-
-if not __package__:
-    sys.exit("Run `python -m examples.service.server --help` in the root of the checkout.")
-
-from .front import lock_routes, operator_routes, report_failures, store_routes
-from .tls import context
+from tests.nemesis.service.front import lock_routes, ready_route, report_failures, store_routes
+from tests.nemesis.service.tls import context
 
 
 async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
@@ -46,14 +41,12 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         options.name,
         LogDirectory(options.directory),
         send=transport.send,
-        expect=options.expect,
+        expect=3,
         announce=gossip.announce,
-        backup=options.restore and options.restore.read_bytes,
     )
     store = DriverCoordinator(server, grace=25)
     front = web.Application(middlewares=[report_failures])
-    front.add_routes([*store_routes(server), *lock_routes(store)])
-    front.add_routes(operator_routes(server, gossip.retire))
+    front.add_routes([*store_routes(server), *lock_routes(store), *ready_route(server)])
     # Without the cancellation, an overloaded server would work for clients that have left.
     site = web.AppRunner(front, access_log=None, shutdown_timeout=1, handler_cancellation=True)
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
@@ -83,8 +76,6 @@ def parser() -> argparse.ArgumentParser:
     found.add_argument("address", type=address, help="IP:PORT")
     found.add_argument("seeds", type=address, nargs="*", help="the other servers' IP:PORT")
     found.add_argument("--secrets", type=Path, default=Path("secrets"))
-    found.add_argument("--expect", type=int, default=3, help="servers that form the cluster")
-    found.add_argument("--restore", type=Path, help="a backup from which the cluster starts")
     return found
 
 

@@ -9,7 +9,6 @@ import test_fastapi_service
 import test_live_settings
 import test_raft_service
 import test_seats
-import test_service
 import test_work_queue
 
 pytestmark = pytest.mark.slow
@@ -22,7 +21,6 @@ pytestmark = pytest.mark.slow
         test_fastapi_service.test_no_seat_is_sold_twice,
         test_raft_service.test_acknowledged_writes_are_kept,
         test_seats.test_each_order_has_a_seat_of_its_own,
-        test_service.test_each_increment_is_applied_once,
         test_work_queue.test_no_task_is_lost,
     ],
 )

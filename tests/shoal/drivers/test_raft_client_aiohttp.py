@@ -1,4 +1,4 @@
-"""The routes for remote clients and locks of `examples/service`, on aiohttp in virtual time."""
+"""`RaftClient` and the guide's lock handler behind plain aiohttp routes, in virtual time."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -9,15 +9,32 @@ import pytest
 from aiohttp import web
 
 import kvstore as kv
-from examples.service.front import lock_routes, store_routes
 from raft.statemachine import Settings
 from shoal import DriverCoordinator
 from shoal.drivers import RaftClient
+from tests.support.guide_service import GUIDE, block
 from tests.support.raft_drivers import NAMES, Servers, Total, alone, value, virtual
 
 pytestmark = pytest.mark.slow
 PORTS = {"a": 8001, "b": 8002, "c": 8003}
 URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
+
+
+def executing(server):
+    async def execute(request):
+        return web.Response(body=await server.execute(await request.read()))
+
+    application = web.Application()
+    application.router.add_post("/execute", execute)
+    return application
+
+
+def appending(store):
+    exec(block(GUIDE, "slots.locked()"), names := {"__name__": "guide"})
+    application = web.Application()
+    application[names["STORE"]] = store
+    application.router.add_post("/append/{key}", names["append"])
+    return application
 
 
 class Fronts(AsyncExitStack):
@@ -28,9 +45,7 @@ class Fronts(AsyncExitStack):
         self.calls = 0
         return self
 
-    async def serve(self, name, routes):
-        application = web.Application()
-        application.add_routes(routes)
+    async def serve(self, name, application):
         site = web.AppRunner(application, shutdown_timeout=0.001, handler_cancellation=True)
         await site.setup()
         await web.TCPSite(site, "127.0.0.1", PORTS[name]).start()
@@ -39,7 +54,7 @@ class Fronts(AsyncExitStack):
 
     async def serve_all(self, servers):
         for name, server in servers.items():
-            await self.serve(name, store_routes(server))
+            await self.serve(name, executing(server))
 
     async def kill(self, name):
         if name in self.sites:
@@ -105,7 +120,7 @@ async def test_a_busy_server_slows_the_client(cluster, is_sticky):
 async def test_a_fifth_concurrent_lock_request_is_refused(cluster):
     server = alone(kv.Replica())
     async with server, DriverCoordinator(server) as store, Fronts() as fronts:
-        await fronts.serve("a", lock_routes(store))
+        await fronts.serve("a", appending(store))
         async with store.lock("locks/k"):
             waiting = [asyncio.create_task(fronts.post("a", "append/k", b"x")) for _ in range(4)]
             await asyncio.sleep(1)

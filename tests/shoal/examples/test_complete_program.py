@@ -137,7 +137,7 @@ def test_a_slip_ends_the_program_with_its_cause(key, address, message, tmp_path)
 
 def test_the_commands_of_the_guides_run_in_order(tmp_path):
     pytest.importorskip("aiohttp")
-    start, inspect, add, retire, _ = blocks(GUIDE, "bash")
+    start, inspect, add, retire = blocks(GUIDE, "bash")
     with Service(tmp_path, extended=True) as service:
 
         def admin(name, request):

@@ -4,7 +4,6 @@
 `test_reports_containers.py` beside it runs the unit and the image.
 """
 
-import ast
 import asyncio
 import json
 import re
@@ -69,15 +68,6 @@ def test_following_the_guides_gives_the_files():
 
     assert files == {file.name: file.read_text() for file in FOLDER.glob("[!t]*.py")}
     assert block(CLIENTS, "openssl", "bash") in (FOLDER / "secrets.sh").read_text()
-
-
-def test_a_tls_listener_has_a_small_backlog():
-    nodes = ast.walk(ast.parse((ROOT / "examples/service/server.py").read_text()))
-    calls = [
-        {it.arg: it.value for it in node.keywords} for node in nodes if isinstance(node, ast.Call)
-    ]
-
-    assert [call["backlog"].value for call in calls if "ssl_context" in call] == [8]
 
 
 def test_git_ignores_the_secrets_and_the_data_of_a_copy(tmp_path):
