@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import sys
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
@@ -74,13 +73,12 @@ async def put(store: Client, options: argparse.Namespace) -> int:
 
 
 async def delete(store: Client, options: argparse.Namespace) -> int:
-    """Delete one key or all keys with a prefix, and print the number of deleted keys.
+    """Delete one key, the keys with a prefix or every key, and print the number of deleted keys.
 
     Return the exit code 1 if no key was deleted.
     """
     with report_if_slow("waiting for the store"):
-        if options.prefix and not options.name:
-            print("warning: the prefix is empty, so every key is deleted", file=sys.stderr)
+        if options.everything:
             count = await store.delete_all(everything=True)
         elif options.prefix:
             count = await store.delete_all(options.name)

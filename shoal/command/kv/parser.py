@@ -177,9 +177,21 @@ def read_value(options: argparse.Namespace) -> None:
 
 def add_delete(parser: Parser) -> None:
     """Add the arguments of `delete`."""
+    parser.add_argument("name", type=utf8, nargs="?", metavar="KEY")
     only = parser.add_mutually_exclusive_group()  # a revision applies to one key
     only.add_argument("--prefix", action="store_true", help="delete all keys that begin with KEY")
+    only.add_argument("--everything", action="store_true", help="delete every key; takes no KEY")
     add_if_revision(only)
+
+
+def check_delete(options: argparse.Namespace) -> None:
+    """Refuse an empty prefix, which an unset shell variable gives."""
+    if options.everything == (options.name is not None):
+        raise argparse.ArgumentTypeError("pass either KEY or --everything")
+    if options.prefix and not options.name:
+        raise argparse.ArgumentTypeError(
+            "an empty prefix would delete every key: pass only --everything for that"
+        )
 
 
 def add_if_revision(parser: argparse._ActionsContainer) -> None:
@@ -262,11 +274,11 @@ class Command(NamedTuple):
         story: The subcommand's purpose, in one line.
         about: The description for `--help`.
         add: A function that adds the subcommand's arguments to a parser. The function adds neither
-            the key argument nor the flags that select the cluster.
-        read: A function that reads the subcommand's input from a file or from standard input, and
-            stores the data in the `argparse.Namespace`. The function runs before the event loop
-            starts, so that Ctrl-C can interrupt a read.
-        takes_key: Whether the first argument is a key.
+            a required key nor the flags that select the cluster.
+        read: A function that checks the arguments, and reads any input from a file or from standard
+            input into the `argparse.Namespace`. The function runs before the event loop starts, so
+            that Ctrl-C can interrupt a read.
+        takes_key: Whether the first argument is a required key.
     """
 
     story: str
@@ -293,6 +305,8 @@ COMMANDS = {
         "delete a key",
         "Delete a key. The exit code is 1 if the key did not exist.",
         add_delete,
+        check_delete,
+        takes_key=False,
     ),
     "watch": Command(
         "print a key now and whenever it changes",

@@ -166,6 +166,9 @@ def test_a_watch_ends_with_its_reader_though_nothing_changes(at: list[str]) -> N
     [
         (["get", "\udcff"], "argument KEY: the value is not valid UTF-8: b'\\xff'"),
         (["delete", "a", "--prefix", "--if-revision", "3"], "not allowed with argument --prefix"),
+        (["delete", "--prefix", ""], "an empty prefix would delete every key"),
+        (["delete", "--prefix"], "pass either KEY or --everything"),
+        (["delete", "a", "--everything"], "pass either KEY or --everything"),
         (["put", "a", "v", "--file", "f"], "shoal kv put: pass either VALUE or --file, not both"),
         (
             ["put", "a", "v", "--if-revision", "9" * 19],
@@ -373,7 +376,6 @@ def test_a_server_that_finds_no_cluster_to_join_says_so(tmp_path: Path) -> None:
     [
         (["export", "typo"], "no key begins with 'typo'"),
         (["put", "key"], "standard input is empty"),
-        (["delete", "--prefix", ""], "every key is deleted"),
     ],
 )
 def test_a_likely_mistake_is_reported(words, warning, at, capsys, monkeypatch):
@@ -381,6 +383,15 @@ def test_a_likely_mistake_is_reported(words, warning, at, capsys, monkeypatch):
     assert main(["kv", "put", "key", "value", *at]) == 0
     assert main(["kv", *words, *at]) == 0
     assert warning in capsys.readouterr().err
+
+
+def test_every_key_is_deleted_on_request(at, capsys):
+    for key in "one", "two":
+        assert main(["kv", "put", key, "value", *at]) == 0
+    assert main(["kv", "delete", "--everything", *at]) == 0
+    capsys.readouterr()
+    main(["kv", "export", *at])
+    assert json.loads(capsys.readouterr().out) == []
 
 
 def test_a_backup_is_not_restored_inside_a_store(at, tmp_path):
