@@ -323,6 +323,7 @@ def test_a_blocking_job_keeps_its_hold_until_it_ends(make, first, failures, time
             for thread in (threads := [threading.Thread(target=work) for _ in range(2)]):
                 thread.start()
             time.sleep(130)
+            assert f'name="job",outcome="failed"}} {failures}\n' in store.metrics()
         for thread in threads:
             thread.join(2)
         work()  # as on a thread that starts late
