@@ -59,7 +59,7 @@ async def supervise(
         try:
             with _signals_passed_on(group):
                 code = await process.wait()
-            await asyncio.to_thread(end_group, group)
+            await asyncio.to_thread(end_group, group, grace=GRACE)
         except BaseException:  # also while the command's children are ending
             await asyncio.shield(asyncio.to_thread(end_group, group, grace=min(GRACE, limit)))
             raise
