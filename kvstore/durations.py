@@ -52,9 +52,14 @@ class Milliseconds(int):
 def seconds(duration: float) -> Milliseconds:
     """Convert seconds to `Milliseconds`, for a command's `ttl` or `lock_delay`, or for `now`.
 
+    Raises:
+        TypeError: `duration` is already `Milliseconds`, such as an entry's `ttl`.
+
     >>> seconds(1.5)
     1500
     """
+    if type(duration) is Milliseconds:
+        raise TypeError("the duration is already in milliseconds: pass it without kvstore.seconds")
     return Milliseconds(round(duration * 1000.0))
 
 

@@ -197,7 +197,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
     """
-    rows, labels = read_table(text.decode("utf-8-sig") if isinstance(text, bytes) else text)
+    text = text.decode("utf-8-sig") if isinstance(text, bytes) else text.removeprefix("\ufeff")
+    rows, labels = read_table(text)
     if check_unit and unit == MILLISECOND:
         _check_milliseconds(rows)
     return Matrix(tuple([tuple([x * unit for x in row]) for row in rows]), labels)

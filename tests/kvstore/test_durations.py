@@ -45,6 +45,11 @@ def test_a_command_survives_encoding_copying_and_pickling(make, ttl):
         assert kv.encode_command(other) == kv.encode_command(command)
 
 
+def test_a_duration_is_not_converted_twice():
+    with pytest.raises(TypeError, match="already"):
+        kv.seconds(MINUTE)
+
+
 def test_the_encoding_has_plain_numbers():
     data = msgpack.packb([1, 1, None, None, "a", b"", 0, None, None, [], 60])
     assert kv.encode_command(kv.Put("a", ttl=kv.Milliseconds(60))) == data

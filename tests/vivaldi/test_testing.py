@@ -251,6 +251,7 @@ def milliseconds(text: str | bytes) -> tuple[object, object]:
     [
         (MEASURED, TABLE),
         (MEASURED.encode("utf-8-sig"), TABLE),
+        ("\ufeff" + MEASURED, TABLE),
         (MEASURED.replace("\n", "\r"), TABLE),
         ("# round trips in ms\n\n" + MEASURED, TABLE),
         (MEASURED.replace(" ", ","), TABLE),
