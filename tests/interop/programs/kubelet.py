@@ -51,6 +51,8 @@ class Pod:
                 pass
             if paths:
                 self._run_container(paths)
+        if self.uid in self.node.dead:
+            return
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
         self.node.request("DELETE", f"pods/{self.name}", options)
 
@@ -153,6 +155,7 @@ class Node(ExitStack):
     Attributes:
         images: The folder of each image.
         apart: The names of pods that find each other, but not the rest, and are not found by them.
+        dead: The UIDs of pods whose end is never reported, as on a dead node.
         failures: A line for each container that has ended or failed a probe.
     """
 
@@ -160,6 +163,7 @@ class Node(ExitStack):
         super().__init__()
         self.request, self.folder, self.lock = kubernetes.request, folder, threading.Lock()
         self.images, self.apart, self.failures, self.pods, self.services = {}, set(), [], [], []
+        self.dead = set()
         (folder / "bin").mkdir(parents=True)
         kubeconfig = kubernetes.directory / "kubeconfig"
         script = KUBECTL.format(kubectl=kubernetes.kubectl, kubeconfig=kubeconfig, folder=folder)

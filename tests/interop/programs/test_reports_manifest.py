@@ -178,6 +178,14 @@ def scale_to_six_with_late_routes(deployment):
     deployment.check(FIRST + LATER)
 
 
+def replace_the_volume_of_a_dead_node(deployment):
+    deployment.shell("kubectl exec reports-1 -- touch old")
+    deployment.node.dead.update(pod.uid for pod in deployment.node.pods if pod.name == "reports-1")
+
+    deployment.shell(f"if {REPLACE.replace('=2m', '=3s')}then exit 1; fi")
+    deployment.shell(FORCE + REPLACE)
+
+
 def restore(deployment):
     deployment.shell(BACK_UP)
     saved = deployment.acknowledged.copy()
@@ -203,8 +211,7 @@ def test_the_life_of_a_statefulset(deployment, tmp_path):
         from_six = SCALE_DOWN.replace("retire reports-4", "retire reports-5 && retire reports-4")
         deployment.shell(from_six.replace("data-reports-4", "data-reports-5 data-reports-4"))
         deployment.check(FIRST)
-        deployment.shell("kubectl exec reports-1 -- touch old")
-        deployment.shell(REPLACE)
+        replace_the_volume_of_a_dead_node(deployment)
     deployment.check(FIRST)
     assert deployment.shell("kubectl exec reports-1 -- ls") == "log\n"
 
