@@ -38,7 +38,8 @@ class Driver:
     def __init__(self, node: Node, udp: socket.socket, keyring: ml.Keyring) -> None:
         self._node, self._udp, self._keyring = node, udp, keyring
         self._sources: list[socket.socket | int] = [udp, STDIN]
-        self._typed = b""  # the beginning of the next line
+        self._typed = b""  # the input that has yet to be executed
+        self._is_waiting = False  # for the result of a read or write
 
     def run(self) -> None:
         """Run the loop. An exception from the disk ends it: the log must then be reopened."""
@@ -50,13 +51,16 @@ class Driver:
                     self._send(output.name, output.data)
                 elif text := describe(output):
                     print(text, flush=True)
+                if isinstance(output, Answered | RequestFailed):
+                    self._is_waiting = False
             if leader != (leader := node.server.raft.leader) and leader:
                 print("leader:", server_name(leader), flush=True)
+            self._execute_commands()
             ready, _, _ = select(self._sources, [], [], max(node.next_timeout() - monotonic(), 0))
             if self._udp in ready:
                 self._receive()
             if STDIN in ready:
-                self._read_commands()
+                self._read_input()
 
     def _send(self, name: str, data: bytes) -> None:
         with suppress(OSError, ValueError):  # The protocols tolerate a lost datagram.
@@ -72,27 +76,33 @@ class Driver:
                 return
             self._node.receive_message(data, monotonic())
 
-    def _read_commands(self) -> None:
+    def _read_input(self) -> None:
         if not (data := os.read(STDIN, 4096)):  # Without input, the node keeps serving its peers.
             self._sources.remove(STDIN)
-        *lines, self._typed = (self._typed + (data or b"\n")).split(b"\n")
-        for line in lines:
+        self._typed += data or b"\n"
+
+    def _execute_commands(self) -> None:
+        """Begin each command after the previous result, or a read could overtake a write."""
+        while b"\n" in self._typed and not self._is_waiting:
+            line, _, self._typed = self._typed.partition(b"\n")
             try:
-                execute(self._node, line.decode().strip(), monotonic())
+                request = execute(self._node, line.decode().strip(), monotonic())
+                self._is_waiting = request is not None
             except (ValueError, raft.ProposalDropped, raft.ReadRefused, se.SerfEventsError) as why:
                 print("refused:", why, flush=True)
 
 
-def execute(node: Node, line: str, now: float) -> None:
+def execute(node: Node, line: str, now: float) -> int | None:
+    """Begin a command. For a read or write, return the number of its request."""
     match line.split(maxsplit=2):
         case ["put", key, value]:
-            node.write(kv.Put(key, value.encode()), now)
+            return node.write(kv.Put(key, value.encode()), now)
         case ["delete", key]:
-            node.write(kv.Delete(key), now)
+            return node.write(kv.Delete(key), now)
         case ["get", key]:
-            node.read(kv.Get(key), now)
+            return node.read(kv.Get(key), now)
         case ["list", prefix]:
-            node.read(kv.Range(prefix), now)
+            return node.read(kv.Range(prefix), now)
         case ["fire", _, *_]:
             node.fire(line.split(maxsplit=1)[1], now)
         case ["nearest"]:
@@ -100,6 +110,7 @@ def execute(node: Node, line: str, now: float) -> None:
             print("nearest:", ", ".join(peers), flush=True)
         case [_, *_]:
             raise ValueError(f"{line!r} is not a command: see --help")
+    return None
 
 
 def describe(event: object) -> str:

@@ -102,6 +102,9 @@ def test_the_documented_session_survives_kills_and_a_torn_record(start, tmp_path
 
     assert a.ask("put fruit/apple red") == "done"
     assert b.ask("list fruit/") == "found: {'fruit/apple': b'red'}"
+    start_of_paste = len(b.log.read_text())
+    b.process.stdin.write(b"put pasted 1\nget\nput pasted 2\nget pasted\n")
+    assert b.expect("found", start_of_paste) == "found: b'2'"
     assert c.ask("fire deploy v2") == a.expect("event") == b.expect("event") == "event: 'deploy v2'"
     wait_until(lambda: "inf" not in a.ask("nearest"))
     assert sorted(re.findall(r"(\S+) \([\d.]+ ms\)", a.ask("nearest"))) == sorted(commands[0][2:])
