@@ -59,12 +59,17 @@ class Watchdog:
     def __init__(self, server: ReplicatedStateMachine) -> None:
         self._server = server
         self._led_at = server.now  # when this server last knew of a leader with a quorum
+        self._was_member = server.raft.id in server.raft.configuration.members
         self._blocked_since: dict[str, float] = {}
 
     def check(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> list[str]:
         raft = self._server.raft
         timeout = raft.config.election_timeout
         self._led_at = max(self._led_at, now if raft.is_quiescent else raft.leader_heard_at)
+        is_member = raft.id in raft.configuration.members
+        if is_member and not self._was_member:  # The wait for other servers was no election.
+            self._led_at = now
+        self._was_member = is_member
         if raft.leader == raft.id:
             status = raft.status()
             answering = responsive(status, timeout)
@@ -80,7 +85,7 @@ class Watchdog:
             if is_due and has_quorum(status.configuration, answering.union(restoring)):
                 return [f"no command commits until a snapshot has reached {_listed(restoring)}"]
         self._blocked_since.clear()
-        if raft.id in raft.configuration.members:
+        if is_member:
             reason = _explain_no_leader(raft, peers, (now - self._led_at) / timeout)
         else:
             is_due = now >= self._led_at + _REPORT_AFTER * timeout

@@ -106,6 +106,15 @@ def test_a_missing_quorum_is_not_blamed_on_the_transport(monkeypatch, check_quor
     assert not any(each.problems for each in hosts.discoveries.values())
 
 
+def test_a_long_wait_for_the_other_servers_is_not_blamed_on_the_transport():
+    hosts = Hosts("a")
+    hosts.run(15)
+    hosts.start("b")
+    hosts.start("c")
+    hosts.settle().run(1)
+    assert not hosts.problems
+
+
 def test_a_broken_transport_is_reported():
     hosts = Hosts("abc").settle()
     for _ in range(150):
