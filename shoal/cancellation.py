@@ -142,7 +142,7 @@ def _timed(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
     """Yield the task that Python 3.11's `wait_for` is running for `task`."""
     for each in _chain(task):
         if getattr(each, "cr_code", None) is asyncio.wait_for.__code__:
-            yield from (it for it in gc.get_referents(each) if type(it) is asyncio.Task)
+            yield from (it for it in gc.get_referents(each) if issubclass(type(it), asyncio.Task))
 
 
 def is_unwinding(task: asyncio.Task[Any]) -> bool:

@@ -313,3 +313,19 @@ def test_the_survivors_of_a_cancellation_are_not_cleaning_up(make, expected):
         return [each.get_coro().__name__ for each in find_survivors(task)]
 
     assert asyncio.run(main()) == expected
+
+
+def test_a_survivor_within_wait_for_is_found_if_a_task_factory_makes_a_subclass():
+    class Traced(asyncio.Task):
+        pass
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        loop.set_task_factory(lambda loop, work, **options: Traced(work, loop=loop, **options))
+        task = asyncio.create_task(asyncio.wait_for(absorbing(), 60))
+        await turns(5)
+        task.cancel()
+        await turns(5)
+        return find_survivors(task)
+
+    assert len(asyncio.run(main())) == 1
