@@ -88,3 +88,10 @@ async def test_the_metrics_tell_when_each_certificate_expires(tmp_path, monkeypa
         assert days_left(server)["client"] == 20
         await cluster.blocks["a"].aclose()
         assert days_left(server) == {}
+
+
+def test_a_port_without_client_certificates_has_only_its_own_expiry(tmp_path):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*Authority(tmp_path).issue("server", days=3).values())
+    times = certificate_expiry.expiry_times(context, ("own", "ca"))
+    assert times == {"own": pytest.approx(time.time() + 3 * 86400, abs=600)}

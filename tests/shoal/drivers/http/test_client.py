@@ -146,14 +146,16 @@ async def test_a_patient_client_leaves_a_server_that_is_no_longer_listed():
 @on_loop
 async def test_after_a_slow_handshake_a_slow_command_is_not_repeated(tmp_path):
     async def execute(data):
-        calls.append(data)
-        return await asyncio.sleep(0 if len(calls) == 1 else 1.1, await real(data))
+        return await asyncio.sleep(next(delays, 0), await real(data))
 
+    delays = iter([0, 1.1])  # for the registration and the command
     async with Cluster(tmp_path) as cluster:
-        calls, real, cluster.servers["a"].execute = [], cluster.servers["a"].execute, execute
+        real, cluster.servers["a"].execute = cluster.servers["a"].execute, execute
         url = await cluster.relay(lambda: asyncio.sleep(0.7, "a"))
-        assert visits(await (await cluster.client([url], retry_timeout=1)).submit(COUNT)) == 1
-        assert len(calls) == 2  # with the registration
+        client = await cluster.client([url], retry_timeout=1)
+        with patch.object(client._pool, "post", wraps=client._pool.post) as post:
+            assert visits(await client.submit(COUNT)) == 1
+        assert post.call_count == 2
 
 
 @on_loop
