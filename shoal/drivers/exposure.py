@@ -33,7 +33,11 @@ def check_exposure(host: str, remedy: str, *, has_key: bool, plaintext: bool) ->
 
 
 def check_secured(machine: object, bound: Address, *, plaintext: bool) -> None:
-    """Apply `check_exposure` to the state machine of a driver that listens on `bound`."""
+    """Check the state machine of a driver that listens on `bound`.
+
+    Raises:
+        ValueError: Other hosts can reach `bound`, the machine has no key, and `plaintext` is false.
+    """
     membership = getattr(machine, "membership", machine)
     remedy = "pass a `keyring` or, on a private network, `plaintext=True`"
     if not isinstance(membership, Memberlist):

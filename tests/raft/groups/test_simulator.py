@@ -78,7 +78,7 @@ def test_a_custom_application_is_compared_between_replicas():
         GroupChaos(1, application=Diverging).play(10)
     with pytest.raises(InvariantBroken, match=r"state at index \d+ differs") as caught:
         GroupChaos(1, application=Digested).play(10)
-    assert caught.value.__notes__[0].startswith("seed 1, at ")
+    assert caught.value.__notes__[-1].startswith("seed 1, at ")
 
 
 def play_reads_and_writes():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from random import Random
 
 import pytest
@@ -87,7 +88,8 @@ def test_the_initial_state_reaches_later_servers_and_survives_a_restart(streamin
     network.request("a", "submit", b"z")
 
     network.request("a", "add_server", "b")
-    network.start("a", initial=["a"], initial_state=iter(pytest.fail, None))
+    # A restart reads only enough to see that the state is no backup.
+    network.start("a", initial=["a"], initial_state=chain([b"w" * 100], iter(pytest.fail, None)))
     network.run(4.0)
 
     assert network.ledger("a") == network.ledger("b") == [b"x", b"y", b"z"]

@@ -65,7 +65,8 @@ def test_a_short_command_does_not_load_the_server(at: list[str]) -> None:
     loaded = set(done.stderr.split())
 
     assert done.stdout == "v"
-    assert loaded & {"aiohttp", "cryptography", "raft.raft", "kvstore.store", "vivaldi"} == set()
+    assert "shoal.remote.shoal" in loaded
+    assert loaded & {"aiohttp", "cryptography", "shoal.node.core", "vivaldi"} == set()
 
 
 def test_values_round_trip_byte_for_byte(

@@ -161,8 +161,8 @@ def test_a_client_does_not_join_and_ends_its_waits_when_it_stops(node):
 
 
 @pytest.mark.slow
-def test_the_command_line_loads_no_state_machine_and_keeps_a_locks_key(tmp_path):
-    heavy = "memberlist.memberlist", "serfevents.core", "raft.raft", "kvstore.store", "grpc"
+def test_the_command_line_loads_no_server_and_keeps_a_locks_key(tmp_path):
+    heavy = "shoal.member.core", "shoal.node.core", "grpc"
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
         command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv"]
         command += ["--at", format_address(node.address), "lock", "job", "--", "true"]

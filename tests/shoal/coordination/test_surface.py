@@ -18,7 +18,7 @@ from shoal.node.settings import NodeSettings
 
 pytestmark = pytest.mark.real_time
 
-NAMES = [name for name in shoal.sync.__all__ if name != "timeout"]
+NAMES = [name for name in shoal.sync.__all__ if name in shoal.__all__]
 
 
 def public(cls):

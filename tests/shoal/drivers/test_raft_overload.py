@@ -310,7 +310,7 @@ async def test_a_lock_request_that_is_cancelled_in_the_queue_costs_no_command(cl
     async with Servers(SlowStore) as servers:
         leader, _, _ = await servers.form()
         server, replica = servers[leader], servers.applications[leader]
-        async with DriverCoordinator(server) as store, store.lock("held"):
+        async with DriverCoordinator(server, limits=None) as store, store.lock("held"):
             before, put = replica.commands, kv.encode_command(kv.Put("key", b""))
             puts = await offer(lambda: server.submit(put), 60, 1)
 
