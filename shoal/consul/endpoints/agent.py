@@ -29,6 +29,7 @@ TOKENS: Final = {
     "agent": "agent",
     "agent_master": "agent_master",
     "replication": "replication",
+    "dns": "dns",
     "acl_token": "default",
     "acl_agent_token": "agent",
     "acl_agent_master_token": "agent_master",

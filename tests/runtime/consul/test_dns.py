@@ -391,6 +391,10 @@ def test_dns_reads_with_its_own_token(*, allow_stale: bool) -> None:
             told = dns.query.udp(question, host, port=port, timeout=60)
             assert bool(told.answer) == (name == "public")
 
+        ask(consul, "PUT", "/v1/agent/token/dns", {"Token": root})
+        question = dns.message.make_query("payroll.service.consul.", "A")
+        assert dns.query.udp(question, host, port=port, timeout=60).answer
+
 
 def test_a_silent_recursor_cannot_use_up_the_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:

@@ -106,7 +106,7 @@ COMMANDS: Final = {
     "bootstrap": _command(bootstrap, "Creates the first token, which has all permissions."),
     "set-agent-token": _command(
         set_agent_token,
-        "Sets one of the agent's own tokens: default, agent, master or replication.",
+        "Sets one of the agent's own tokens: default, agent, dns, master or replication.",
         takes="TYPE TOKEN",
     ),
     "translate-rules": Command(
