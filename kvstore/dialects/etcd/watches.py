@@ -27,7 +27,7 @@ from kvstore.dialects.etcd.messages import FilterType, WatchCreateRequest, Watch
 from kvstore.steps import Steps, complete
 from kvstore.store import Store
 from kvstore.watches.cursor import SCAN
-from kvstore.watches.values import TIME_MAX, UNRESTRICTED, WatchBatch, WatchSpec
+from kvstore.watches.values import TIME_MAX, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 
 #: Maximum number of revisions in one response while a watch catches up.
@@ -408,7 +408,7 @@ class WatchStream(NoShallowCopy):
             previous=request.prev_kv,
             pending_max=PENDING_MAX,
             progress_interval=self._progress_interval if request.progress_notify else None,
-            actor=UNRESTRICTED,
+            actor=None,  # the anonymous token, as for the other requests
         )
 
     def _take(self) -> bool:
@@ -447,7 +447,7 @@ class WatchStream(NoShallowCopy):
             found.append((past[-1], WatchResponse(current, watch.id, events=events)))
         for revision, together in revisions.items():
             found.append((revision, WatchResponse(revision, watch.id, events=tuple(together))))
-        if end == "lost":
+        if end in ("lost", "closed"):
             self._hub.forget(number)
             self._forget(number)
             del self._numbers[watch.id]

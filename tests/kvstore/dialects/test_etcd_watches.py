@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from weakref import ref
 
+import attrs
 import pytest
 
+import kvstore as kv
+from kvstore.acl.rules import ANONYMOUS
 from kvstore.commands import Compact, Put, Txn
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import (
@@ -33,6 +36,20 @@ def polled(stream: WatchStream) -> list[WatchResponse]:
 
 def put_event(key: bytes, revision: int) -> WatchEvent:
     return WatchEvent("PUT", KeyValue(key, revision, revision, 1))
+
+
+def test_a_watch_omits_the_keys_that_a_range_may_not_read():
+    etcd = Etcd()
+    stream = etcd.watch()
+    stream.create(WatchCreateRequest(b"\0", b"\0"))
+    rules = kv.parse_rules('key "public" { policy = "read" }')
+    etcd.store.apply(kv.SetToken(kv.Token("root", management=True)))
+    etcd.store.apply(kv.SetToken(kv.Token(ANONYMOUS, rules=rules)))
+    etcd.store.apply(kv.Configure(attrs.evolve(etcd.store.config, acl=kv.AclMode.DENY)))
+    for key in "secret", "public":
+        etcd.store.apply(Put(key), actor="root")
+
+    assert [event.kv.key for each in polled(stream) for event in each.events] == [b"public"]
 
 
 def test_a_watch_reports_new_changes() -> None:
