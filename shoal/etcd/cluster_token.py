@@ -68,10 +68,17 @@ class ClusterToken:
         tags = decode_member(other).tags
         if not self._own or tags.get(TOKEN_TAG, self._own) == self._own:
             return True
-        if not (is_admitted := self._admits_another_token(node, tags)):
-            text = f"ignores the server {other.name!r} at {format_address(other.address)}"
-            self._warnings.report(None, f"{text}, which has another --initial-cluster-token")
-        return is_admitted
+        text = (
+            f"the server {other.name!r} at {format_address(other.address)}, "
+            "which has another --initial-cluster-token"
+        )
+        if not self._admits_another_token(node, tags):
+            self._warnings.report("ignores", f"ignores {text}")
+            return False
+        if not node.machine.cluster and not self._settings.is_new:  # Only the other side decides.
+            advice = "pass that token, unless `etcdctl member add` has added this server"
+            self._warnings.report("joins", f"tries to join {text}: {advice}")
+        return True
 
     def _admits_another_token(self, node: EtcdNode, tags: Mapping[str, str]) -> bool:
         own, theirs = node.machine.cluster, _cluster_of(tags)

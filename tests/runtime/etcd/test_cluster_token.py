@@ -69,6 +69,7 @@ def servers(tmp_path):
 )
 def test_a_server_with_another_token_joins_only_once_that_is_corrected(servers, flags):
     servers.assert_refused(servers.start(*flags))
+    wait_until(lambda: REFUSAL in servers.log(1), lambda: servers.log(1), timeout=10)
 
     servers.restart(1, token("production"))
     servers.assert_serves(1)
