@@ -39,6 +39,10 @@ class Routes:
             connection.begin_request()
             try:
                 response = await handler(request)
+            except web.HTTPException as refusal:
+                # aiohttp keeps it in a reference cycle, and its frames hold the refused body.
+                refusal.__traceback__ = refusal.__context__ = None
+                raise
             finally:
                 connection.end_request()
             if self._availability.ends(connection.opened_at):

@@ -1,9 +1,11 @@
 """`serve_clients` with real clients, including slow and broken ones."""
 
 import asyncio
+import gc
 import socket
 import ssl
 import time
+import tracemalloc
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -121,6 +123,46 @@ async def test_slow_readers_share_a_room_and_yield_it_to_others(tmp_path, monkey
         assert await client.query(b"12000000") == bytes(12_000_000)
         assert len(await read_to_end(readers[0])) < 12_000_000
         assert await readers[1].readexactly(12_000_000)
+
+
+@pytest.fixture
+def allocated():
+    """Return a function for the bytes in use. A server's garbage collector may not run for long."""
+    gc.disable()
+    tracemalloc.start()
+    yield lambda: tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    gc.enable()
+
+
+@pytest.mark.parametrize("end", ["refused", "left", "stalled"])
+@on_loop
+async def test_a_failed_download_frees_its_answer(end, monkeypatch, allocated):
+    monkeypatch.setattr(transfers, "ROOM", 1 if end == "refused" else 1 << 30)
+    monkeypatch.setattr(connections, "STALL", 0.3 if end == "stalled" else 10)
+    async with Cluster(make=Zeros) as cluster:
+        for _ in range(8):
+            reader, writer = await cluster.connect()
+            writer.write(head("/query", 8) + b"12000000")
+            await reader.readline()
+            if end == "left":
+                writer.transport.abort()
+        await until(lambda: allocated() < 40_000_000, timeout=3)
+
+
+@pytest.mark.parametrize("end", ["refused", "left", "stalled"])
+@on_loop
+async def test_a_failed_upload_frees_its_parts(end, monkeypatch, allocated):
+    monkeypatch.setattr(connections, "STALL", 0.3 if end == "stalled" else 10)
+    chunked = b"POST /query HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nffffff\r\n"
+    async with Cluster(config=Config(payload_size_max=4_000_000)) as cluster:
+        for _ in range(8):
+            _, writer = await cluster.connect()
+            writer.write(chunked + bytes(4_100_000 if end == "refused" else 3_900_000))
+            await asyncio.sleep(0.05)
+            if end == "left":
+                writer.close()
+        await until(lambda: allocated() < 15_000_000, timeout=3)
 
 
 @on_loop
