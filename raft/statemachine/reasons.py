@@ -70,6 +70,13 @@ def why_no_election(raft: Raft) -> str:
             " its name: after a lost disk, start it under a new name and without `initial`;"
             " otherwise, stop that cluster and restart this server"
         )
+    if foreign := sorted(elections.foreign.intersection(elections.awaited)):
+        return (
+            f"the election waits for {elections.awaited}, but {foreign} began with another"
+            " `initial` or `backup` than this server: to form a new cluster, correct the server"
+            " that is wrong, and empty its storage; to join a running cluster, start the new server"
+            " with empty storage and no `initial`"
+        )
     if elections.awaited:
         return (
             f"the election waits for {elections.awaited}: a majority that needs a server with an"

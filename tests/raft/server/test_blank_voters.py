@@ -7,7 +7,14 @@ from random import Random
 import pytest
 
 from raft import Configuration, Refusal, Role, Stored
-from raft.messages import AppendEntries, Heartbeat, RequestPreVote, RequestVote, RequestVoteResponse
+from raft.messages import (
+    AppendEntries,
+    Heartbeat,
+    RequestPreVote,
+    RequestPreVoteResponse,
+    RequestVote,
+    RequestVoteResponse,
+)
 from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.reasons import explain_timeout, why_no_election
 from tests.raft.vocabulary import Servers, answer, founded, machine, persist_all, sent
@@ -200,6 +207,28 @@ def test_a_sole_voter_forms_no_cluster_once_another_leader_has_addressed_it():
 
 def test_one_of_several_voters_campaigns_once_the_other_leader_is_silent():
     assert addressed_by_a_foreign_leader(["a", "b", "c"]).role is Role.PRE_CANDIDATE
+
+
+def test_a_voter_of_another_cluster_is_named_until_it_responds_or_a_leader_is_known():
+    server = doubting(ReplicatedStateMachine("a", rng=Random(1), now=0.0, initial=[*"abc"]).raft)
+    persist_all(server, 0.0)
+    foreign = [RequestPreVote("a", source, 2, 1, 1) for source in "bcx"]
+    for message in foreign:
+        message.cluster_id = "another"
+        server.receive(message, 0.0)
+    for now in 10.0, 20.0:
+        persist_all(server, now)
+        server.handle_timeout(now)
+    assert server._server.elections.foreign == {"b", "c"}
+    assert "but ['b', 'c'] began with another `initial`" in why_no_election(server)
+
+    server.receive(RequestPreVoteResponse("a", "b", 2, True, Refusal.REGRESSED), 20.0)
+    assert server._server.elections.foreign == {"c"}
+    assert "waits for ['c'], but ['c'] began" in why_no_election(server)
+
+    server.receive(Heartbeat("a", "b", 2), 20.0)
+    server.receive(foreign[1], 20.0)
+    assert not server._server.elections.foreign
 
 
 def test_a_sole_voter_with_data_ignores_another_leader():

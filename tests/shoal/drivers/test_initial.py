@@ -122,6 +122,30 @@ async def test_a_new_cluster_waits_for_its_last_voter(cluster, restores):
         assert await servers["a"].query(b"1") == 5 * restores
 
 
+@pytest.mark.parametrize("mistake", [{"initial": [*NAMES, "d"]}, {"backup": None}])
+@virtual
+async def test_a_first_voter_that_differs_is_named_and_the_remedy_works(cluster, caplog, mistake):
+    async with Servers() as servers:
+        await servers.form()
+        await servers["a"].submit(b"5")
+        backup = await servers["a"].backup()
+    async with Servers(backup=lambda: backup) as servers:
+        for name in "ab":
+            await servers.start(name)
+        await servers.start("c", **mistake)
+        for name, others in ("a", ["c"]), ("b", ["c"]), ("c", ["a", "b"]):
+            reason = f"but {others} began with another `initial` or `backup`"
+            await assert_waits(servers[name], reason)
+            assert any(
+                it.startswith(f"{name}: not ready") and reason in it for it in caplog.messages
+            )
+
+        await lose_disks(servers, "c")
+        await (await servers.start("c")).ready()
+
+        assert await servers["c"].query(b"1") == 5
+
+
 @virtual
 async def test_a_longer_list_starts_no_second_cluster(cluster):
     async with Servers() as servers:
