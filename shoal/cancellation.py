@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -113,10 +113,29 @@ else:  # pragma: no cover - delete this branch with Python 3.12
 def find_survivors(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
     """Return the tasks to cancel again, so that a cancelled task ends, but no cleanup is cut."""
     if is_unwinding(task):  # Spare the tasks that its cleanup has started.
-        children = [each for each in (*_awaited_tasks(task), *_timed(task)) if each.cancelling()]
+        children = [each for each in _children(task) if each.cancelling()]
     elif not (children := list(filter(_reaches_cleanup, _awaited_tasks(task)))):
         return [task]
     return [each for child in children for each in find_survivors(child)]
+
+
+def find_cancelled(tasks: Iterable[asyncio.Task[Any]]) -> list[asyncio.Task[Any]]:
+    """Return the tasks to which `tasks` have passed on a cancellation, at any depth."""
+    found = [child for task in tasks for child in _children(task) if child.cancelling()]
+    return found + find_cancelled(found) if found else []
+
+
+def find_outermost(tasks: list[asyncio.Task[Any]]) -> list[asyncio.Task[Any]]:
+    """Return those of `tasks` that none of the others awaits, at any depth."""
+    awaited: set[asyncio.Task[Any]] = set()
+    level = set(tasks)
+    while level := {child for task in level for child in _children(task)} - awaited:
+        awaited |= level
+    return [task for task in tasks if task not in awaited]
+
+
+def _children(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
+    return list(dict.fromkeys((*_awaited_tasks(task), *_timed(task))))
 
 
 def _reaches_cleanup(task: asyncio.Task[Any]) -> bool:
@@ -132,6 +151,12 @@ def _awaited_tasks(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
     for group in set(_referents(task, asyncio.TaskGroup)):
         if awaited is not None and awaited is getattr(group, "_on_completed_fut", None):
             pending += getattr(group, "_tasks", ())
+    return _running_tasks(pending)
+
+
+def _running_tasks(futures: Iterable[object]) -> Iterator[asyncio.Task[Any]]:
+    """Yield the unfinished tasks among `futures`, and within each `gather` among them."""
+    pending = list(futures)
     for each in pending:
         pending += getattr(each, "_children", ())
         if isinstance(each, asyncio.Task) and not each.done():
@@ -139,10 +164,11 @@ def _awaited_tasks(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
 
 
 def _timed(task: asyncio.Task[Any]) -> Iterator[asyncio.Task[Any]]:
-    """Yield the task that Python 3.11's `wait_for` is running for `task`."""
+    """Yield the tasks that Python 3.11's `wait_for` is running for `task`."""
     for each in _chain(task):
         if getattr(each, "cr_code", None) is asyncio.wait_for.__code__:
-            yield from (it for it in gc.get_referents(each) if issubclass(type(it), asyncio.Task))
+            held = gc.get_referents(each)
+            yield from _running_tasks(it for it in held if issubclass(type(it), asyncio.Future))
 
 
 def is_unwinding(task: asyncio.Task[Any]) -> bool:

@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from shoal.cancellation import Interruption, find_survivors
+from shoal.cancellation import Interruption, find_outermost, find_survivors
 from shoal.engine.latch import Latch
 from tests.support.cancellations import fail, handle_a_failed_group
 
@@ -329,3 +329,13 @@ def test_a_survivor_within_wait_for_is_found_if_a_task_factory_makes_a_subclass(
         return find_survivors(task)
 
     assert len(asyncio.run(main())) == 1
+
+
+def test_a_task_that_another_awaits_is_not_outermost():
+    async def main():
+        inner, alone = asyncio.create_task(sleeping()), asyncio.create_task(sleeping())
+        outer = asyncio.create_task(gather_all(asyncio.wait_for(inner, 60)))
+        await turns(5)
+        assert find_outermost([inner, outer, alone]) == [outer, alone]
+
+    asyncio.run(main())

@@ -131,6 +131,124 @@ def test_a_block_is_cancelled_again_but_not_during_a_cleanup(run):
     assert len(rollbacks) == 3
 
 
+async def beside_a_sibling(work):
+    await asyncio.gather(work, asyncio.sleep(999))
+
+
+async def in_a_groups_body(work):
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(beside_a_sibling(work))
+        await asyncio.sleep(999)
+
+
+async def after_an_absorption(work):
+    with suppress(asyncio.CancelledError):
+        await asyncio.sleep(999)
+    await beside_a_sibling(work)
+
+
+async def before_a_long_cleanup(work):
+    try:
+        await beside_a_sibling(work)
+    finally:
+        await asyncio.sleep(30)
+
+
+def lose_a_lock_during(block):
+    async def test(rig, store):
+        with pytest.raises(shoal.LockLost):  # noqa: PT012
+            async with store.lock("job", ttl=8):
+                rig.cut(store.name)
+                await block()
+        await asyncio.sleep(60)  # The caller is not cancelled again.
+        assert not asyncio.current_task().cancelling()
+
+    with_a_store(test)
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        beside_a_sibling,
+        lambda work: beside_a_sibling(beside_a_sibling(work)),
+        lambda work: beside_a_sibling(asyncio.wait_for(work, 999)),
+        lambda work: asyncio.wait_for(beside_a_sibling(work), 999),
+        lambda work: asyncio.wait_for(asyncio.gather(work, asyncio.sleep(999)), 999),
+        lambda work: in_a_group(beside_a_sibling(work)),
+        in_a_groups_body,
+        after_an_absorption,
+        before_a_long_cleanup,
+    ],
+)
+def test_a_task_that_gather_abandons_is_cancelled_again_but_not_during_a_cleanup(caplog, run):
+    rollbacks = []
+
+    async def work():
+        for _ in range(3):
+            with suppress(ConnectionError):
+                try:
+                    await asyncio.sleep(999)
+                finally:
+                    await asyncio.create_task(asyncio.sleep(5))
+                    rollbacks.append("failed")
+                    raise ConnectionError
+
+    async def block():
+        try:
+            await run(work())
+        finally:
+            asyncio.get_running_loop().call_later(40, lambda: seen.extend(rollbacks))
+
+    seen = []
+    lose_a_lock_during(block)
+
+    assert len(seen) == 3
+    assert any("continued after the lock 'job'" in each for each in logged(caplog, logging.ERROR))
+
+
+@pytest.mark.parametrize(("seconds", "errors"), [(1.9, 0), (20, 1)])
+def test_an_abandoned_task_may_continue_until_the_expiry(caplog, seconds, errors):
+    finished = []
+
+    async def work():
+        for _ in range(2):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(999 if not finished else seconds)
+                finished.append("in time")
+            finished.append("step")
+        await asyncio.sleep(errors * 999)
+
+    lose_a_lock_during(lambda: beside_a_sibling(work()))
+
+    assert ("in time" in finished, len(logged(caplog, logging.ERROR))) == (not errors, errors)
+
+
+@pytest.mark.parametrize(
+    "run", [lambda work: work, beside_a_sibling, lambda work: asyncio.wait_for(work, 999)]
+)
+def test_shielded_work_and_a_cleanups_tasks_outlive_a_lost_block(caplog, run):
+    finished = []
+
+    async def job(name):
+        await asyncio.sleep(30)
+        finished.append(name)
+
+    async def fail():
+        raise ConnectionError
+
+    async def block():
+        try:
+            await run(asyncio.shield(job("shielded")))
+        finally:
+            with suppress(ConnectionError):
+                await asyncio.gather(job("cleanup"), fail())
+
+    lose_a_lock_during(block)
+
+    assert sorted(finished) == ["cleanup", "shielded"]
+    assert not logged(caplog, logging.ERROR)
+
+
 def test_a_block_that_blocks_the_loop_beyond_the_expiry_logs_an_error(caplog):
     async def test(_, store):
         with pytest.raises(shoal.LockLost):
