@@ -28,6 +28,9 @@ HARMLESS = {
     "memberlist.outputs.KeyChanged.key",  # of the members' key-value state
     "serfevents.outputs.Broadcast.key",  # identifies what the broadcast replaces
     "serfevents.testing.host.Birth.keys",  # a function
+    "shoal.consul.agent.settings.Settings.acl_token_persistence",  # These three are Booleans.
+    "shoal.consul.agent.settings.Settings.encrypt_verify_incoming",
+    "shoal.consul.agent.settings.Settings.encrypt_verify_outgoing",
 }
 
 

@@ -161,7 +161,7 @@ class Settings:
     retry_max: int = 0
     join_wan: tuple[str, ...] = ()
     retry_join_wan: tuple[str, ...] = ()
-    encrypt: str = ""
+    encrypt: str = field(default="", repr=False)
     encrypt_verify_incoming: bool = True
     encrypt_verify_outgoing: bool = True
     disable_keyring_file: bool = False
@@ -199,7 +199,7 @@ class Settings:
     acl_down_policy: str = "extend-cache"
     acl_key_list_policy: bool = False
     acl_token_persistence: bool = False
-    acl_tokens: Mapping[str, str] = field(factory=dict)
+    acl_tokens: Mapping[str, str] = field(factory=dict, repr=False)
     http_block_endpoints: tuple[str, ...] = ()
     http_max_header_bytes: int = 1 << 20
     allow_write_http_from: tuple[str, ...] = ()
@@ -218,10 +218,11 @@ class Settings:
     verify_server_hostname: bool = False
     tls_min_version: str = "tls12"
     tls_cipher_suites: tuple[str, ...] = ()
-    services: tuple[Mapping[str, Any], ...] = ()
-    checks: tuple[Mapping[str, Any], ...] = ()
+    # A definition can have a token.
+    services: tuple[Mapping[str, Any], ...] = field(default=(), repr=False)
+    checks: tuple[Mapping[str, Any], ...] = field(default=(), repr=False)
     prometheus_retention_time: float = 0.0
-    watches: tuple[Mapping[str, Any], ...] = ()
+    watches: tuple[Mapping[str, Any], ...] = field(default=(), repr=False)
     without_effect: tuple[str, ...] = ()
 
     @property
