@@ -56,7 +56,7 @@ need_peers() {
 }
 
 main_peers=(serf etcd-server etcd-client zookeeper postgresql pgbouncer bind9-dnsutils iproute2 nftables)
-all_peers=("${main_peers[@]}" chromium haproxy clickhouse-server clickhouse-client default-jdk-headless
+all_peers=("${main_peers[@]}" chromium clickhouse-server clickhouse-client default-jdk-headless
   golang-go golang-etcd-server-dev golang-github-samuel-go-zookeeper-dev libcurator-recipes-java)
 
 # Debian's Consul is too old.
