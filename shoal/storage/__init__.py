@@ -1,1 +1,0 @@
-"""A server's files: the Raft log directory and its lock."""
