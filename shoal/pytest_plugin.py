@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from shoal.frontend.testing import RunningServer
+    from shoal.runtime.servers.common.testing import RunningServer
 
 __all__ = ["shoal_cluster", "shoal_consul", "shoal_etcd", "shoal_zookeeper"]
 
@@ -40,7 +40,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _serve(request: pytest.FixtureRequest, name: str) -> Iterator[RunningServer]:
-    from shoal.frontend.testing import run_server  # noqa: PLC0415
+    from shoal.runtime.servers.common.testing import run_server  # noqa: PLC0415
 
     options: dict[str, Any] = {}
     for marker in request.node.iter_markers(name):

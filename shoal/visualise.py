@@ -6,16 +6,16 @@
 `filmed` is a context manager that writes an HTML replay of a failed `raft`, `memberlist` or
 `serfevents` simulation. `recorded` is a context manager that writes a trace file of a real member
 or node. The format of a trace's records is described in `raft.testing.tracer`.
-`shoal.visualise.records` reads and writes the records as JSON Lines.
+`shoal.runtime.visualise.records` reads and writes the records as JSON Lines.
 """
 
 from __future__ import annotations
 
-from shoal.visualise.film import Film, Stage
-from shoal.visualise.nodes import recorded
-from shoal.visualise.page import page
-from shoal.visualise.records import RecordError, read_records, write_record
-from shoal.visualise.watching import filmed
+from shoal.runtime.visualise.film import Film, Stage
+from shoal.runtime.visualise.nodes import recorded
+from shoal.runtime.visualise.page import page
+from shoal.runtime.visualise.records import RecordError, read_records, write_record
+from shoal.runtime.visualise.watching import filmed
 
 __all__ = [
     "Film",

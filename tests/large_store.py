@@ -20,9 +20,9 @@ import shoal
 from kvstore import Compact, DeleteRange, Put, SessionClose, SessionOpen, SnapshotWriter
 from kvstore.durations import Milliseconds
 from kvstore.steps import slices
-from shoal.node.admin.backup_file import FORMAT, Header
-from shoal.node.recovery import restore
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.admin.backup_file import FORMAT, Header
+from shoal.runtime.node.recovery import restore
+from shoal.runtime.node.state.replica import Replica
 from tests.support.ports import free_place
 from tests.support.serve import Process
 from tests.support.waiting import wait_until

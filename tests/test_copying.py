@@ -24,7 +24,7 @@ from raft.sessions import RemoteClient, Sessions
 from raft.statemachine import InlineStateMachine, MemoryStorage, RequestCompleted
 from raft.testing import GroupCluster
 from shoal import SerfAgent
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
 from tests.contract import COPIERS, copies
 
 

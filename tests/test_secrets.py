@@ -28,9 +28,9 @@ HARMLESS = {
     "memberlist.outputs.KeyChanged.key",  # of the members' key-value state
     "serfevents.outputs.Broadcast.key",  # identifies what the broadcast replaces
     "serfevents.testing.host.Birth.keys",  # a function
-    "shoal.consul.agent.settings.Settings.acl_token_persistence",  # These three are Booleans.
-    "shoal.consul.agent.settings.Settings.encrypt_verify_incoming",
-    "shoal.consul.agent.settings.Settings.encrypt_verify_outgoing",
+    "shoal.runtime.servers.consul.agent.settings.Settings.acl_token_persistence",  # These three are Booleans.
+    "shoal.runtime.servers.consul.agent.settings.Settings.encrypt_verify_incoming",
+    "shoal.runtime.servers.consul.agent.settings.Settings.encrypt_verify_outgoing",
 }
 
 
@@ -50,7 +50,9 @@ def test_no_public_class_shows_a_field_that_is_named_like_a_secret():
     reference, found = runpy.run_path(str(ROOT / "docs/site/reference.py")), set()
     for module in reference["MODULES"]:
         for kind in filter(inspect.isclass, reference["exported"](module).values()):
-            is_gossip = kind.__module__.startswith(("memberlist", "serfevents", "shoal.serf"))
+            is_gossip = kind.__module__.startswith(
+                ("memberlist", "serfevents", "shoal.runtime.serf")
+            )
             pattern = "secret|passw|token|credential|encrypt" + "|key" * is_gossip
             names = (name for name in shown_fields(kind) if re.search(pattern, name))
             found |= {f"{kind.__module__}.{kind.__name__}.{name}" for name in names}

@@ -16,11 +16,11 @@ from typing import Any, cast
 
 from attrs import asdict
 
-from shoal.consul.agent.agent import Agent
-from shoal.consul.agent.settings import Settings
-from shoal.consul.hosting import Hosted
-from shoal.frontend.hosting import Host
-from shoal.frontend.testing import RunningServer
+from shoal.runtime.servers.common.hosting import Host
+from shoal.runtime.servers.common.testing import RunningServer
+from shoal.runtime.servers.consul.agent.agent import Agent
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.hosting import Hosted
 
 __all__ = ["Server", "Settings", "running", "server"]
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from kvstore.callbacks import check_plain
+from shoal.base.parsing.arguments import check_count
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import (
     check_name,
@@ -21,7 +22,6 @@ from shoal.coordination.key_lock import ExclusiveKeyLock, SharedKeyLock
 from shoal.coordination.kv import KeyValueAPI
 from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Lock, Semaphore
-from shoal.parsing.arguments import check_count
 
 if TYPE_CHECKING:  # these recipes load on first use
     from shoal.coordination.election import Election

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore.durations import Milliseconds
-from shoal.parsing.durations import milliseconds
+from shoal.base.parsing.durations import milliseconds
 
 #: The shortest `ttl` of a session, in seconds.
 TTL_MIN: Final = 1.0

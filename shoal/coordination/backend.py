@@ -42,7 +42,8 @@ from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.refusals import QuotaExceeded as OverQuota
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.latch import Latch
 from shoal.coordination.drain import Drain
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.free_keys import FreeKeys
@@ -50,7 +51,6 @@ from shoal.coordination.idle import IdleWorkers
 from shoal.coordination.isolation import Isolation
 from shoal.coordination.lease import LeasePool
 from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
-from shoal.engine.latch import Latch
 from shoal.errors import Refused
 
 #: Maximum total size in bytes of the keys and values in one page of a listing.

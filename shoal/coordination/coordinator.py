@@ -6,7 +6,7 @@ from abc import abstractmethod
 from types import TracebackType
 from typing import Self
 
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.api import CoordinationAPI
 
 

@@ -12,6 +12,7 @@ from attrs import frozen
 from kvstore.commands import Range
 from kvstore.entry import Entry
 from kvstore.results import RangeOk
+from shoal.base.engine.fork import ProcessBound
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import check_timeout, check_value
 from shoal.coordination.backend import Backend, Position, expect, under
@@ -19,7 +20,6 @@ from shoal.coordination.claim import RECHECK_MAX, Claim, check_ticket
 from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.coordination.lock import Lock
 from shoal.coordination.watch import Feed
-from shoal.engine.fork import ProcessBound
 
 
 @frozen

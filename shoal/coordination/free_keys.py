@@ -16,7 +16,7 @@ from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.lanes import NOTHING_FREE, Lane, claim_writes, common_prefix, lanes
 from kvstore.results import Result, TxnOk
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.errors import WatchLost
 
 #: The keys in the first page of a listing, and the approximate bytes of keys in its largest page.

@@ -9,9 +9,9 @@ from itertools import islice
 from typing import Any, Final, Protocol
 
 from kvstore.commands import ClaimFirst
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.mailbox import resolve
 from shoal.coordination.errors import NoAnswer
-from shoal.engine.mailbox import resolve
 
 #: Maximum seconds between two linearizable reads of an empty queue.
 RECHECK: Final = 10.0

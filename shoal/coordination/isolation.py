@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal import timeouts
-from shoal.engine.latch import Latch
+from shoal.base import timeouts
+from shoal.base.engine.latch import Latch
 
 
 class Isolation:

@@ -29,10 +29,10 @@ from typing import Any, Final, Protocol, TypeVar
 
 from kvstore.commands import Command, Get, Operation, Txn
 from kvstore.results import GetOk, Result, TxnOk
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.latch import Latch
+from shoal.base.engine.mailbox import resolve
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
-from shoal.engine.latch import Latch
-from shoal.engine.mailbox import resolve
 from shoal.errors import Refused, ShoalError
 
 #: The safety margin, as a fraction of the TTL.

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from math import inf
 from typing import Any, Final, NamedTuple
 
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.errors import ShoalError
 from shoal.metrics.families import Family, Sample, counter, gauge, render
 from shoal.metrics.recording import Distribution

@@ -14,15 +14,15 @@ from kvstore.commands import Check, Delete, Get, Put, Txn
 from kvstore.entry import Entry
 from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.latch import Latch
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_value
 from shoal.coordination.backend import Backend, expect, one_key
 from shoal.coordination.claim import RECHECK_MAX
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, StoreRefused
 from shoal.coordination.lease import RETRY_PAUSE, Lease
-from shoal.engine.fork import ProcessBound
-from shoal.engine.latch import Latch
 from shoal.errors import Refused
 
 LOGGER = logging.getLogger("shoal.node")

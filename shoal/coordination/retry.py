@@ -8,8 +8,8 @@ from typing import Final
 
 from attrs import frozen
 
-from shoal.parsing.arguments import check_count
-from shoal.parsing.durations import milliseconds
+from shoal.base.parsing.arguments import check_count
+from shoal.base.parsing.durations import milliseconds
 
 #: The largest random fraction that is added to a delay, so that jobs that failed together are not
 #: all retried together.

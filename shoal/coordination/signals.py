@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any
 
-from shoal.cancellation import handled_exceptions, is_unwinding
+from shoal.base.cancellation import handled_exceptions, is_unwinding
 
 
 def find_exit(error: BaseException | None) -> BaseException | None:

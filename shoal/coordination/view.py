@@ -17,15 +17,15 @@ from typing import Final, Self, TypeVar
 
 from kvstore.callbacks import is_true
 from kvstore.entry import Entry
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.latch import Latch
+from shoal.base.parsing.arguments import check_count
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, under
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.coordination.lease import boot_time
-from shoal.engine.fork import ProcessBound
-from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
-from shoal.parsing.arguments import check_count
 
 LOGGER = logging.getLogger("shoal.node")
 

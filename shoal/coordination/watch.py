@@ -14,11 +14,11 @@ from typing import Generic, Self, TypeVar
 
 from kvstore.change import Cause, Event
 from kvstore.commands import Range
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.latch import Latch
+from shoal.base.parsing.arguments import check_count
 from shoal.coordination.backend import WATCH_TIME, Backend, Position
 from shoal.coordination.errors import NoAnswer, WatchLost
-from shoal.engine.fork import ProcessBound
-from shoal.engine.latch import Latch
-from shoal.parsing.arguments import check_count
 
 _Item = TypeVar("_Item")
 _State = TypeVar("_State")

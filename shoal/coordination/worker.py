@@ -14,12 +14,12 @@ from contextvars import ContextVar
 from math import inf
 from typing import Any, Final, Generic, TypeVar
 
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.latch import Latch
+from shoal.base.parsing.arguments import check_count
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_timeout
-from shoal.engine.latch import Latch
 from shoal.errors import NotRunning, ShoalError
-from shoal.parsing.arguments import check_count
 
 LOGGER = logging.getLogger("shoal.node")
 

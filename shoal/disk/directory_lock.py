@@ -8,8 +8,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from shoal.engine.fork import let_go_in_children
-from shoal.platforms import open_binary, try_lock, unlock, write_at
+from shoal.base.engine.fork import let_go_in_children
+from shoal.base.platforms import open_binary, try_lock, unlock, write_at
 
 _TWICE: Final = (
     "give each process a separate directory. The reloaders of Flask and Django run a program in "

@@ -26,7 +26,7 @@ from typing import Final
 from raft.stored import SnapshotData
 from raft.wal import SEGMENT_BYTES, Files, WalStorage
 from raft.wal.names import WATERMARK, settled_names
-from shoal.platforms import (
+from shoal.base.platforms import (
     drop_cache,
     open_binary,
     sync_data,
@@ -35,7 +35,7 @@ from shoal.platforms import (
     with_descriptor,
     write_at,
 )
-from shoal.storage.directory_lock import DirectoryLock
+from shoal.disk.directory_lock import DirectoryLock
 
 #: The number of syncs of a file after which space in the file is preallocated with zeros. Later
 #: writes overwrite the zeros, so a sync need not persist a new file size or new blocks, which would

@@ -22,7 +22,7 @@ from serfevents.snapshots.steps import (
     replacing_steps,
     starting_steps,
 )
-from shoal.platforms import open_binary, sync_path
+from shoal.base.platforms import open_binary, sync_path
 
 CHUNK = 1 << 16
 

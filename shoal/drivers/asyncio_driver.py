@@ -13,7 +13,8 @@ from typing import Any, Generic, TypeVar, cast
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.listeners import Acceptor
 from shoal.drivers.exposure import check_secured
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
@@ -30,7 +31,6 @@ from shoal.drivers.shared import (
     unsent_datagrams,
     warn,
 )
-from shoal.net.listeners import Acceptor
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
 #: waits for this many iterations, because a connection that is just being accepted would stay open

@@ -27,8 +27,8 @@ from serfevents import (
     Status,
     encode_tags,
 )
-from shoal import timeouts
-from shoal.cancellation import Interruption
+from shoal.base import timeouts
+from shoal.base.cancellation import Interruption
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.raft_common.checks import check_functions
 from shoal.drivers.raft_common.log_messages import ServerLog

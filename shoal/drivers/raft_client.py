@@ -12,7 +12,7 @@ from typing import Final, Self
 from raft.arguments import check_type
 from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
 from raft.sessions.batches import Batcher, Call
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.refusals import is_unsent
 
 _LOGGER: Final = logging.getLogger("shoal.raft")

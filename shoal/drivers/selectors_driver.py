@@ -19,6 +19,7 @@ from typing import Any, Generic, TypeVar
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain, is_true
 from memberlist.node import is_ip
+from shoal.base.net.sockets import tcp_socket
 from shoal.drivers.exposure import check_secured
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
@@ -36,7 +37,6 @@ from shoal.drivers.shared import (
     stream_timeout,
     unsent_datagrams,
 )
-from shoal.net.sockets import tcp_socket
 
 #: The maximum number of packets to read before serving the other sockets.
 BURST = 64

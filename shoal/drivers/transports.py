@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 from raft import Config
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.groups_driver.driver import GroupsDriver
 from shoal.drivers.raft_driver.driver import RaftDriver
 

@@ -9,6 +9,6 @@
 from __future__ import annotations
 
 from shoal.etcd.testing import server
-from shoal.frontend.testing import RunningServer
+from shoal.runtime.servers.common.testing import RunningServer
 
 __all__ = ["RunningServer", "server"]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.platforms import physical_memory
+from shoal.base.platforms import physical_memory
 
 
 def memory_limit(root: Path = Path("/")) -> int | None:

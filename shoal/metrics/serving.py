@@ -10,10 +10,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from memberlist.callbacks import check_plain
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.listeners import Acceptor, Listeners, streams
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
-from shoal.net.listeners import Acceptor, Listeners, streams
 
 #: The request timeout in seconds, and the maximum request size in bytes.
 _TIMEOUT: Final = 10.0

@@ -10,14 +10,14 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from kvstore.callbacks import is_true
 from kvstore.change import Event
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.latch import Latch
+from shoal.base.parsing.arguments import check_count
 from shoal.coordination import barrier, election, queue, registration, view, watch
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.election import Leader
 from shoal.coordination.worker import GRACE
-from shoal.engine.fork import ProcessBound
-from shoal.engine.latch import Latch
-from shoal.parsing.arguments import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.lock import Acquirable, Hold, Lock
 from shoal.sync.worker import HandlerThreads, check_blocking, check_stop

@@ -6,7 +6,7 @@ with shoal.zookeeper.server() as zookeeper:
 
 from __future__ import annotations
 
-from shoal.frontend.testing import RunningServer
+from shoal.runtime.servers.common.testing import RunningServer
 from shoal.zookeeper.testing import server
 
 __all__ = ["RunningServer", "server"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from typing import Any
 
-from shoal.frontend.testing import RunningServer, run_server
+from shoal.runtime.servers.common.testing import RunningServer, run_server
 
 
 def server(*, servers: int = 1, **keys: Any) -> AbstractContextManager[RunningServer]:

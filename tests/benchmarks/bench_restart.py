@@ -22,7 +22,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import shoal
-import shoal.remote.shoal
+import shoal.runtime.remote.shoal
 import shoal.sync
 from tests.benchmarks.processor_time import used
 from tests.support.ports import free_place, free_port
@@ -50,7 +50,9 @@ def run_clients(url, numbers, options, pipe):
             retries = sum(each._backend._connection.repeated for each in stores)
             pipe.send((retries, *connections.values()))
 
-    shoal.remote.shoal.AGAIN = shoal.remote.shoal.REFRESH  # as in clients that started long ago
+    shoal.runtime.remote.shoal.AGAIN = (
+        shoal.runtime.remote.shoal.REFRESH
+    )  # as in clients that started long ago
     logging.disable()
     sys.addaudithook(count)
     asyncio.run(run())

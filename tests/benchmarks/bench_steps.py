@@ -13,8 +13,8 @@ from attrs import evolve
 
 from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn, seconds
 from kvstore.durations import Milliseconds
-from shoal.node.state.replica import Replica
-from shoal.node.state.steps import contents, releasing
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.steps import contents, releasing
 from tests.support.single_server import Alone
 
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, cast
 
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.agent.sync import Sync
-from shoal.consul.state import catalog, health, policies, queries, tokens
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.agent.sync import Sync
+from shoal.runtime.servers.consul.state import catalog, health, policies, queries, tokens
 from tests.runtime.consul.replica import State
 from tests.support.consul.catalog import Catalog, described_query
 

@@ -85,7 +85,7 @@ class Etcd:
     def __init__(self, urls, stack):
         import grpc  # noqa: PLC0415
 
-        from shoal.etcd_api import pb  # noqa: PLC0415
+        from shoal.runtime.etcd_api import pb  # noqa: PLC0415
 
         self.pb, self.error = pb, grpc.RpcError
         addresses = [

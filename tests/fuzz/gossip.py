@@ -21,8 +21,8 @@ from serfevents import (
     compile_expression,
 )
 from serfevents.snapshots.reader import SnapshotReader
+from shoal.runtime.serf.session import RpcSession, pack
 from shoal.serf.agent import SerfAgent
-from shoal.serf.session import RpcSession, pack
 from tests.fuzz.campaign import Feed, Target
 
 STRANGER = ("10.9.9.9", 7946)

@@ -10,8 +10,8 @@ from pathlib import Path
 import vivaldi
 from kvstore.testing import read_jepsen_log
 from kvstore.testing.jepsen import LogError
-from shoal.serf.files import FileError, read_keyring, read_tags
-from shoal.serf.options import OptionError, read_file
+from shoal.runtime.serf.files import FileError, read_keyring, read_tags
+from shoal.runtime.serf.options import OptionError, read_file
 from tests.fuzz.campaign import Feed, Target
 from vivaldi.testing import parse_matrix
 

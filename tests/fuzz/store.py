@@ -19,10 +19,10 @@ from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.replicated.state import CannotApply, request_entry
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.framing import FrameParser, WireError
-from shoal.node.wire.messages import (
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.framing import FrameParser, WireError
+from shoal.runtime.node.wire.messages import (
     Hello,
     RequestKind,
     decode_hello,
@@ -31,8 +31,8 @@ from shoal.node.wire.messages import (
     encode_hello,
     encode_reply,
 )
-from shoal.node.wire.messages import encode_request as encode_ask
-from shoal.node.wire.responses import Done, Refused, Retry
+from shoal.runtime.node.wire.messages import encode_request as encode_ask
+from shoal.runtime.node.wire.responses import Done, Refused, Retry
 from tests.fuzz.campaign import Feed, Target
 from tests.support.log_entries import upkeep_entry
 

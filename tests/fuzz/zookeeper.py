@@ -10,10 +10,23 @@ from pathlib import Path
 import msgpack
 
 from kvstore.dialects.zookeeper.values import ZookeeperError
-from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.state.replica import CONFIGURE, OPEN, WRITE, ZookeeperReplica, encode_request
-from shoal.zookeeper.wire.jute import JuteError, Reader, pack_int, pack_long, pack_text, pack_vector
-from shoal.zookeeper.wire.requests import CHANGES, Op
+from shoal.runtime.servers.zookeeper.state.reads import READS, Asker
+from shoal.runtime.servers.zookeeper.state.replica import (
+    CONFIGURE,
+    OPEN,
+    WRITE,
+    ZookeeperReplica,
+    encode_request,
+)
+from shoal.runtime.servers.zookeeper.wire.jute import (
+    JuteError,
+    Reader,
+    pack_int,
+    pack_long,
+    pack_text,
+    pack_vector,
+)
+from shoal.runtime.servers.zookeeper.wire.requests import CHANGES, Op
 from tests.fuzz.campaign import Feed, Target
 from tests.runtime import zookeeper
 from tests.runtime.zookeeper.packets import ACL, op_of, packed

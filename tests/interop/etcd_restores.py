@@ -7,15 +7,17 @@ from contextlib import suppress
 
 import shoal
 import shoal.etcd.testing
-from shoal.etcd.snapshots.loading import read_database
-from shoal.etcd.snapshots.saving import write_database
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
+from shoal.runtime.servers.etcd.snapshots.loading import read_database
+from shoal.runtime.servers.etcd.snapshots.saving import write_database
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD, Etcd, EtcdError, free_address
 
 
 def run_etcd(directory, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 600)  # gRPC alone reconnects
+    monkeypatch.setattr(
+        "shoal.runtime.remote.etcd.store.CHECK_INTERVAL", 600
+    )  # gRPC alone reconnects
     required(ETCD, "etcd", "etcd-server")
     required(shutil.which("etcdctl"), "etcdctl", "etcd-client")
     server = Etcd(directory, "--bcrypt-cost=4")

@@ -13,7 +13,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent.parent))
 
 from shoal.drivers.asyncio_driver import Driver
-from shoal.serf import process, service
+from shoal.runtime.serf import process, service
 
 
 def lossy(loss: float) -> type[Driver[Any]]:

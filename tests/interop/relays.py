@@ -5,7 +5,7 @@ import threading
 from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.support.ports import free_address
 
 

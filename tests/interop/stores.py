@@ -8,10 +8,10 @@ from pathlib import Path
 
 import shoal
 from kvstore import Compact
-from shoal.etcd_api import pb
-from shoal.net.addresses import format_address
-from shoal.node.wire.status import STATUS_REQUEST, decode_status
-from shoal.remote.etcd.endpoints import Method
+from shoal.base.net.addresses import format_address
+from shoal.runtime.etcd_api import pb
+from shoal.runtime.node.wire.status import STATUS_REQUEST, decode_status
+from shoal.runtime.remote.etcd.endpoints import Method
 from tests.interop.agents import Started
 from tests.interop.relays import Relays
 from tests.support.ports import free_place

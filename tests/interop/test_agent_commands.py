@@ -21,7 +21,7 @@ import pytest
 from serfclient.client import SerfClient
 
 from memberlist import parse_address
-from shoal.serf.options import OptionError, parse
+from shoal.runtime.serf.options import OptionError, parse
 from tests.interop.agents import SERF, TIMEOUT, Agent, text, until
 from tests.interop.conftest import killed_after, required
 from tests.interop.mixed import KINDS, OurAgent, finish, handler, lines, output, recorder

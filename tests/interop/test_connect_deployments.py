@@ -14,7 +14,7 @@ import shoal
 import shoal.sync
 from kvstore import Put, Range, Txn
 from shoal import txn
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.interop.agents import until
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD, Etcd

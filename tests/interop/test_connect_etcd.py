@@ -11,10 +11,10 @@ import pytest
 import shoal
 from kvstore import Check, Count, Create, Put, Range, SessionOpen, Txn
 from shoal import txn
+from shoal.base.net.addresses import format_address
 from shoal.coordination.backend import one_key
-from shoal.etcd_api import pb
-from shoal.net.addresses import format_address
-from shoal.remote.etcd.endpoints import Method
+from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.etcd.endpoints import Method
 from tests.interop.agents import until
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD, Etcd
@@ -111,7 +111,7 @@ def test_binary_keys_of_other_clients_can_be_listed_and_deleted(etcd, store):
 
 
 def test_a_listing_has_one_revision_and_survives_a_compaction(url, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.store.FIRST_PAGE", 1)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.FIRST_PAGE", 1)
 
     async def main():
         async with shoal.connect(url) as store:
@@ -163,7 +163,7 @@ def _has_message(data):
 
 
 def test_a_write_whose_response_is_lost_is_not_repeated(etcd, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 600)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.CHECK_INTERVAL", 600)
 
     def blocking(url, arm):
         with shoal.sync.connect(url) as store:
@@ -193,8 +193,8 @@ def test_a_write_whose_response_is_lost_is_not_repeated(etcd, monkeypatch):
 
 
 def test_a_large_write_on_a_slow_link_outlasts_the_failed_probes(etcd, monkeypatch, caplog):
-    monkeypatch.setattr("shoal.remote.etcd.endpoints.WRITE_TIME", 0.5)
-    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 0.1)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.endpoints.WRITE_TIME", 0.5)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.CHECK_INTERVAL", 0.1)
     value = bytes(1_000_000)
 
     async def pipe(reader, writer):
@@ -317,7 +317,7 @@ def test_the_command_line_moves_keys_in_both_directions(url, store, tmp_path):
 
 @pytest.mark.parametrize("clients", [1, 3])
 def test_a_handoff_costs_two_requests_and_no_new_watch(url, monkeypatch, clients):
-    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 60)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.CHECK_INTERVAL", 60)
     monkeypatch.setattr("shoal.coordination.acquisition.MONITOR_DELAY", 60)
     tokens = []
 

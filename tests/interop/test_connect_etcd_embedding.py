@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD
 from tests.support.source import ROOT

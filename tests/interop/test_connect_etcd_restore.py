@@ -7,7 +7,7 @@ import pytest
 
 import shoal
 import shoal.etcd.testing
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.interop.etcd_restores import (
     control,
     interrupt_a_job,
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.interop
 @pytest.fixture(params=["as etcd stops", "while etcd is down", "afterwards"])
 def finished(request, monkeypatch):
     if request.param == "as etcd stops":  # too soon after the last check for another
-        monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", inf)
+        monkeypatch.setattr("shoal.runtime.remote.etcd.store.RESTORE_TIME_MIN", inf)
     return request.param
 
 
@@ -116,7 +116,7 @@ def test_a_renewal_detects_a_restore(server, tmp_path):
 
 @pytest.mark.parametrize("kind", ["etcd", "shoal"])
 def test_concurrent_writes_are_not_taken_for_a_restore(server, monkeypatch, kind):
-    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 0)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.RESTORE_TIME_MIN", 0)
 
     async def story(url):
         async with shoal.connect(url) as client:
@@ -143,7 +143,7 @@ def test_a_job_that_was_taken_before_a_restart_is_finished(server, tmp_path, fin
 
 
 def test_finishing_a_short_job_takes_one_request(server, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 60)
+    monkeypatch.setattr("shoal.runtime.remote.etcd.store.RESTORE_TIME_MIN", 60)
 
     async def story():
         async with shoal.connect(f"etcd://{format_address(server.address)}") as client:

@@ -9,7 +9,7 @@ import pytest
 
 import shoal.sync
 from kvstore import Count
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.interop.agents import until
 from tests.interop.conftest import required
 from tests.support.etcd_backends import running

@@ -38,8 +38,8 @@ from kvstore.durations import Milliseconds
 from kvstore.refusals import CasMismatch, CheckFailed, TxnFailed, VersionMismatch
 from kvstore.results import CheckOk, CountOk, DeleteOk, GetOk, KeysOk, PutOk, RangeOk, TxnOk
 from shoal import txn
-from shoal.remote.postgresql import backend, hints, requests
-from shoal.remote.postgresql.requests import LIMITS
+from shoal.runtime.remote.postgresql import backend, hints, requests
+from shoal.runtime.remote.postgresql.requests import LIMITS
 from tests.interop.agents import until
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres, Proxy
 from tests.interop.stores import SHOAL

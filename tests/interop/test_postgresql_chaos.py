@@ -43,7 +43,7 @@ CONTEXT = multiprocessing.get_context("forkserver")
 
 @pytest.fixture(scope="module")
 def server():
-    CONTEXT.set_forkserver_preload([__name__, "shoal.remote.postgresql.backend"])
+    CONTEXT.set_forkserver_preload([__name__, "shoal.runtime.remote.postgresql.backend"])
     with closing(Postgres(fsync="off")) as server:
         yield server
 

@@ -12,7 +12,7 @@ import shoal
 import shoal.sync
 from kvstore import Get
 from shoal import txn
-from shoal.remote.postgresql import hints
+from shoal.runtime.remote.postgresql import hints
 from tests.interop.postgresql import ISOLATION_LEVELS, PgBouncer, Postgres
 from tests.support.waiting import wait_until
 

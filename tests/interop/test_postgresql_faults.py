@@ -17,7 +17,7 @@ import shoal
 import shoal.sync
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
-from shoal.remote.postgresql import backend, sender
+from shoal.runtime.remote.postgresql import backend, sender
 from tests.interop.agents import until
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres, Proxy
 

@@ -10,7 +10,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.remote.postgresql import backend
+from shoal.runtime.remote.postgresql import backend
 from tests.interop.postgresql import PASSWORD, Postgres
 from tests.support.waiting import wait_until
 

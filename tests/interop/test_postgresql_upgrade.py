@@ -12,8 +12,8 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.remote.postgresql import pool
-from shoal.remote.postgresql.schema import LEVEL, grant_sql, install_sql, level_sql
+from shoal.runtime.remote.postgresql import pool
+from shoal.runtime.remote.postgresql.schema import LEVEL, grant_sql, install_sql, level_sql
 from tests.interop.postgresql import PASSWORD, Postgres
 from tests.support.releases import unpack
 from tests.support.waiting import wait_until

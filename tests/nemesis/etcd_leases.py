@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.nemesis.history import Notes
 from tests.runtime.etcd.client import Client
 

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 from attrs import define
 
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.nemesis.history import Change
 from tests.nemesis.stores import Held, Nothing, Unsure, WatchLost
 

@@ -10,8 +10,8 @@ import time
 from contextlib import suppress
 from itertools import count
 
-from shoal.zookeeper.wire.jute import Reader
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.servers.zookeeper.wire.jute import Reader
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.nemesis.history import Notes
 from tests.runtime.zookeeper.raw import Client, create, read
 

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.node.wire.messages import Hello, encode_hello
-from shoal.serf.rpc import CLIENTS_MAX
+from shoal.runtime.node.wire.messages import Hello, encode_hello
+from shoal.runtime.serf.rpc import CLIENTS_MAX
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.consul.web import certificates
-from shoal.etcd.web import tls
-from shoal.net.certificates import read_tls
-from shoal.net.tls import TlsStream
+from shoal.base.net.certificates import read_tls
+from shoal.base.net.tls import TlsStream
+from shoal.runtime.servers.consul.web import certificates
+from shoal.runtime.servers.etcd.web import tls
 from tests.support.certificates import Authority
 
 

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.consul.checks import http
-from shoal.consul.command.client import Client, RequestError, Target
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins.fetching import fetch
-from shoal.consul.web import certificates
-from shoal.etcd.web import tls
+from shoal.runtime.servers.consul.checks import http
+from shoal.runtime.servers.consul.command.client import Client, RequestError, Target
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins.fetching import fetch
+from shoal.runtime.servers.consul.web import certificates
+from shoal.runtime.servers.etcd.web import tls
 from tests.support.certificates import handshake
 
 pytestmark = [

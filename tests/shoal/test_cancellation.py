@@ -7,8 +7,8 @@ from itertools import product
 
 import pytest
 
-from shoal.cancellation import Interruption, find_outermost, find_survivors
-from shoal.engine.latch import Latch
+from shoal.base.cancellation import Interruption, find_outermost, find_survivors
+from shoal.base.engine.latch import Latch
 from tests.support.cancellations import fail, handle_a_failed_group
 
 

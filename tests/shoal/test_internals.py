@@ -17,10 +17,10 @@ import pytest
 from sortedcontainers import SortedList
 
 from kvstore.state.tree import Records
-from shoal import cancellation, platforms, timeouts
-from shoal.cancellation import handled_exceptions
+from shoal.base import cancellation, platforms, timeouts
+from shoal.base.cancellation import handled_exceptions
+from shoal.base.engine.loop import Loop
 from shoal.coordination import signals
-from shoal.engine.loop import Loop
 from tests.support.loops import on_both_loops
 
 pytestmark = pytest.mark.real_time

@@ -1,4 +1,4 @@
-"""The functions of `shoal.platforms`, with mocks for what the operating system decides."""
+"""The functions of `shoal.base.platforms`, with mocks for what the operating system decides."""
 
 import asyncio
 import io
@@ -16,7 +16,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from shoal import platforms
+from shoal.base import platforms
 
 
 @pytest.fixture

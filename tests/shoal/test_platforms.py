@@ -11,11 +11,11 @@ from contextlib import closing
 
 import pytest
 
-from shoal import platforms
+from shoal.base import platforms
+from shoal.base.net.sockets import unix_listener
+from shoal.disk.log_directory import Directory
 from shoal.drivers.shared import RECEIVE_BUFFER, bind
-from shoal.net.sockets import unix_listener
-from shoal.serf import files
-from shoal.storage.log_directory import Directory
+from shoal.runtime.serf import files
 from tests.manual import ROOT
 from tests.runtime.portable.helpers import python
 from tests.support.system_calls import check_power_cuts
@@ -158,10 +158,10 @@ del signal.SIGHUP, signal.SIGKILL
 for name in dir(time):
     if name.startswith(("clock_", "CLOCK_", "pthread_")):
         delattr(time, name)
-import shoal.testing, shoal.etcd.serving, shoal.consul.command.agent
-from shoal.command.main import COMMANDS
+import shoal.testing, shoal.runtime.servers.etcd.serving, shoal.runtime.servers.consul.command.agent
+from shoal.runtime.command.main import COMMANDS
 for name in COMMANDS:
-    importlib.import_module("shoal.command." + name.replace("-", "_"))
+    importlib.import_module("shoal.runtime.command." + name.replace("-", "_"))
 """
 
 

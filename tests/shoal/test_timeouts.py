@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from shoal import timeouts
+from shoal.base import timeouts
 from tests.support.loops import on_both_loops
 
 

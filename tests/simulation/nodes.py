@@ -18,10 +18,10 @@ from raft import EntriesCommitted, Message, Persist, SendMessage
 from raft.discovery.bootstrap import BootstrapState
 from raft.testing import Disk
 from serfevents import Config as EventsConfig
-from shoal.node.cluster.machine import NodeMachine, ServerOptions
-from shoal.node.cluster.outputs import SaveBootstrapState
-from shoal.node.state.replica import Replica
-from shoal.node.wire.responses import Answered
+from shoal.runtime.node.cluster.machine import NodeMachine, ServerOptions
+from shoal.runtime.node.cluster.outputs import SaveBootstrapState
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.responses import Answered
 
 RAFT = RaftConfig(election_timeout=0.5, heartbeat_interval=0.05, trailing_entries=20)
 

@@ -21,9 +21,9 @@ from raft import Config
 from raft.errors import RaftError
 from raft.sessions import ClientSession, Register, encode_request
 from raft.testing import Birth, Cluster, Disk, WalDisk
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answer, Answered, Done, Gone, Opened, Retry
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer, Answered, Done, Gone, Opened, Retry
 
 CONFIG = Config(
     election_timeout=0.2,

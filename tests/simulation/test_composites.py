@@ -19,10 +19,10 @@ from raft.discovery.bootstrap import BootstrapState
 from raft.sessions import Command, Register, encode_request
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken
 from raft.testing.mixes import THEMES
-from shoal.node.cluster.machine import NodeMachine, ServerOptions
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answer, Answered, Done, Opened
+from shoal.runtime.node.cluster.machine import NodeMachine, ServerOptions
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer, Answered, Done, Opened
 
 pytestmark = pytest.mark.simulation
 

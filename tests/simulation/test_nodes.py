@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from raft.sessions import Register, encode_request
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.state.replica import Replica
 from tests.simulation.nodes import Nodes
 
 NAMES = ("n1", "n2", "n3")

@@ -10,9 +10,9 @@ import pytest
 from kvstore.testing import Verdict
 from raft import Persist
 from raft.testing import Birth, InvariantBroken
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedOutput, ReplicatedStore
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedOutput, ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer
 from tests.simulation.replicated_kv import COMPACT_EVERY, Make, Run, make_store
 
 pytestmark = pytest.mark.simulation

@@ -16,7 +16,7 @@ from memberlist.wire import codec
 from memberlist.wire.memo import MEMO_SIZE_MIN, Memo
 from shoal import SerfAgent
 from shoal.disk import SerfSnapshot
-from shoal.member.ring import Ring
+from shoal.runtime.member.ring import Ring
 
 pytestmark = pytest.mark.simulation
 

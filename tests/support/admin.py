@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from shoal.command.main import main
+from shoal.runtime.command.main import main
 from tests.support.nodes import leads, node, where
 from tests.support.waiting import until
 
@@ -33,4 +33,4 @@ async def store(at, *words):
 @pytest.fixture(autouse=True)
 def _no_signal_handlers(monkeypatch):
     """The commands run on a thread, which cannot install signal handlers."""
-    monkeypatch.setattr("shoal.command.store.connection.run", asyncio.run)
+    monkeypatch.setattr("shoal.runtime.command.store.connection.run", asyncio.run)

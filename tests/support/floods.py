@@ -18,8 +18,8 @@ from kazoo.client import KazooClient
 
 import shoal
 import shoal.sync
-from shoal.etcd.messages import pb
-from shoal.frontend.testing import run_server
+from shoal.runtime.servers.common.testing import run_server
+from shoal.runtime.servers.etcd.messages import pb
 
 ROOT = Path(__file__).resolve().parents[2]
 TTL = 4

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 
-from shoal.net.tls import TlsStream
+from shoal.base.net.tls import TlsStream
 
 
 def shake_hands(server: TlsStream, client: TlsStream | None) -> bool:

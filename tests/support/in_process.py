@@ -2,8 +2,8 @@
 
 from contextlib import closing, contextmanager
 
-from shoal.frontend.hosting import Host
-from shoal.frontend.testing import RunningServer
+from shoal.runtime.servers.common.hosting import Host
+from shoal.runtime.servers.common.testing import RunningServer
 
 
 @contextmanager

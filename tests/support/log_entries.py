@@ -12,8 +12,8 @@ from kvstore.codec.codec import encode_command
 from raft import Config, Configuration, Entries, HardState, Persist, Stored
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.replicated.state import INTERNAL, request_entry
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answer, Answered
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer, Answered
 from tests.kvstore.messages import any_command
 
 ONE = Configuration(voters=("n1",))

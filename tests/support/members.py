@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.member.member import Member
-from shoal.member.streams import Events
+from shoal.runtime.member.member import Member
+from shoal.runtime.member.streams import Events
 from tests.support.nodes import LIMITS, QUICK
 
 

@@ -15,8 +15,8 @@ from random import SystemRandom
 from tempfile import gettempdir
 
 from memberlist import Address
+from shoal.base.net.addresses import format_address
 from shoal.drivers.shared import bind, local_address
-from shoal.net.addresses import format_address
 
 _FIRST, _COUNT = 12_000, 20_000
 _PORTS = islice(cycle(range(_FIRST, _FIRST + _COUNT)), SystemRandom().randrange(_COUNT), None)

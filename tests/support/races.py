@@ -14,16 +14,16 @@ import pytest
 from kvstore.commands import Tick
 from kvstore.watches.watches import Watches
 from raft.statemachine.replicated.state import request_entry
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.limiter import ConnectionLimiter
-from shoal.node.server.server import StoreServer
-from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.server.watches import PendingWatches, Reply
-from shoal.node.state.replica import Replica
-from shoal.node.wire.capabilities import OWN
-from shoal.node.wire.connection import HANDSHAKE_TIMEOUT
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.server.limiter import ConnectionLimiter
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.server.tls_policy import TlsPolicy
+from shoal.runtime.node.server.watches import PendingWatches, Reply
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.capabilities import OWN
+from shoal.runtime.node.wire.connection import HANDSHAKE_TIMEOUT
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done
 from tests.support.log_entries import upkeep_entry
 
 PORT = 8300

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
 from raft.statemachine.replicated.state import CannotApply
-from shoal.node.state.replica import Replica
-from shoal.node.wire.messages import encode_reply
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.messages import encode_reply
 
 
 def trace(entries: Iterable[bytes]) -> Iterator[str]:

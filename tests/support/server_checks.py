@@ -8,10 +8,10 @@ from itertools import dropwhile
 import pytest
 
 from kvstore.state.state import State
-from shoal.node.state.steps import StepwiseApplier
+from shoal.runtime.node.state.steps import StepwiseApplier
 
 #: Modules that read the store on behalf of their caller.
-INTERMEDIATE = ("kvstore.", "shoal.node.state.replica.")
+INTERMEDIATE = ("kvstore.", "shoal.runtime.node.state.replica.")
 
 
 def is_read_by_a_server():

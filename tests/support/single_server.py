@@ -12,11 +12,11 @@ from raft import (
     Role,
 )
 from raft.sessions import ClientSession, Register, encode_request
-from shoal.node.state.replica import (
+from shoal.runtime.node.state.replica import (
     Replica,
 )
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import (
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import (
     Answer,
     Answered,
     Opened,

@@ -1,6 +1,6 @@
 """Servers that support only earlier store versions."""
 
-from shoal.node.state.versions import VERSIONS
+from shoal.runtime.node.state.versions import VERSIONS
 
 
 def support_up_to(version, monkeypatch):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import shoal.sync
 import shoal.testing
-from shoal.serf import files
+from shoal.runtime.serf import files
 from shoal.testing.sim.fault_plan import KINDS
 
 

@@ -12,8 +12,8 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
 
-from shoal.engine.calls import Pending
-from shoal.engine.thread import ThreadEngine
+from shoal.base.engine.calls import Pending
+from shoal.base.engine.thread import ThreadEngine
 
 _T = TypeVar("_T")
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Generator
 from concurrent import futures
 from typing import Any, Protocol, TypeVar
 
-from shoal.engine.mailbox import Mailbox
+from shoal.base.engine.mailbox import Mailbox
 from shoal.errors import NotRunning
 
 _T_co = TypeVar("_T_co", covariant=True)

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, copy_context
 
-from shoal.cancellation import Interruption
-from shoal.engine.mailbox import resolve
+from shoal.base.cancellation import Interruption
+from shoal.base.engine.mailbox import resolve
 
 
 class Latch:

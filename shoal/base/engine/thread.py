@@ -16,15 +16,15 @@ from concurrent import futures
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from shoal import timeouts
-from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
-from shoal.engine.deadlines import DeadlineClock, MovingLimit
-from shoal.engine.executor import Threads
-from shoal.engine.fork import let_go_in_children
-from shoal.engine.loop import Loop
-from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
+from shoal.base import timeouts
+from shoal.base.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, Pending
+from shoal.base.engine.deadlines import DeadlineClock, MovingLimit
+from shoal.base.engine.executor import Threads
+from shoal.base.engine.fork import let_go_in_children
+from shoal.base.engine.loop import Loop
+from shoal.base.engine.mailbox import Mailbox, own_mailbox, resolve
+from shoal.base.platforms import DefaultSelector, empty_context
 from shoal.errors import NotRunning
-from shoal.platforms import DefaultSelector, empty_context
 
 
 class Selector(DefaultSelector):
@@ -68,7 +68,7 @@ _T = TypeVar("_T")
 class ThreadEngine:
     """The engine: a background I/O thread whose event loop runs each `Member` and `Node`.
 
-    `shoal.engine.backend` shares one instance among the members and nodes of a process.
+    `shoal.base.engine.backend` shares one instance among the members and nodes of a process.
 
     Raises:
         RuntimeError: The thread can't run an event loop.

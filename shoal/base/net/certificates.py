@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Protocol, TypeAlias
 
 from memberlist.wire.security import Keyring
-from shoal.net.tls import TlsStream
+from shoal.base.net.tls import TlsStream
 
 LOGGER = logging.getLogger("shoal.drivers")
 
@@ -66,7 +66,7 @@ class KeyCertificates(Pair):
     """
 
     def __init__(self, keys: Callable[[], Sequence[bytes]]) -> None:
-        from shoal.net import authority  # noqa: PLC0415 - `cryptography` is slow to import
+        from shoal.base.net import authority  # noqa: PLC0415 - `cryptography` is slow to import
 
         self._authority = authority
         self._keys = keys

@@ -11,9 +11,9 @@ from math import inf
 from socket import AI_PASSIVE, SHUT_RDWR, SOCK_STREAM, socket
 from typing import Any, Final, Self, TypeAlias
 
-from shoal.net.addresses import format_address
-from shoal.net.sockets import tcp_listeners
-from shoal.platforms import files_max, has_left, next_descriptor
+from shoal.base.net.addresses import format_address
+from shoal.base.net.sockets import tcp_listeners
+from shoal.base.platforms import files_max, has_left, next_descriptor
 
 ServeStream: TypeAlias = Callable[
     [asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None] | None

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.platforms import unix_socket
+from shoal.base.platforms import unix_socket
 
 #: The errors for an address, or an IP version, that this machine lacks.
 UNAVAILABLE: Final = errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT

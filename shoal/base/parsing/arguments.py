@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
-from shoal.parsing.text import parse_key
+from shoal.base.parsing.text import parse_key
 
 #: An encryption key, a list of keys, or a string of keys that are separated by commas.
 Keys: TypeAlias = str | bytes | Sequence[str | bytes]

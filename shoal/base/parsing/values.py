@@ -12,8 +12,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias, TypeVar
 
-from shoal.parsing.durations import SECOND, parse_duration
-from shoal.parsing.text import parse_key
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.base.parsing.text import parse_key
 
 _T = TypeVar("_T")
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from raft.arguments import check_type
 from raft.codec import split_urgent
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
 from shoal.drivers.raft_common.log_messages import ServerLog

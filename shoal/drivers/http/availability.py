@@ -8,7 +8,7 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Final
 
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.http.connections import Connections
 from shoal.drivers.raft_driver.driver import RaftDriver
 

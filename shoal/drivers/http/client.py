@@ -11,12 +11,12 @@ from raft import Drop, ProposalDropped
 from raft.arguments import check_type
 from raft.sessions import encode_reply
 from raft.sessions.batches import Call
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.certificates import Files
 from shoal.drivers.http.pool import Pool
 from shoal.drivers.http.queries import Queries
 from shoal.drivers.http.security import read_security
 from shoal.drivers.raft_client import RaftClient
-from shoal.net.certificates import Files
 
 
 class HttpClient(RaftClient):

@@ -15,10 +15,10 @@ from heapq import nsmallest
 from math import inf
 from typing import Any, Final, cast
 
+from shoal.base.net.certificates import Pair
+from shoal.base.net.tls import TlsStream
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.metrics.certificate_expiry import Visitors
-from shoal.net.certificates import Pair
-from shoal.net.tls import TlsStream
 
 #: Seconds for a handshake, and for which an upload or a download may make no progress.
 STALL: Final = 10.0

@@ -25,9 +25,9 @@ from typing import Any, Final, NamedTuple
 import aiohttp
 from yarl import URL
 
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.certificates import Pair
 from shoal.drivers.http.bodies import OVERHEAD, RESULT_MAX, read_body
-from shoal.net.certificates import Pair
 
 #: The most connections to one server.
 _CONNECTIONS_MAX: Final = 16

@@ -10,7 +10,7 @@ from aiohttp.typedefs import Handler
 
 from raft.sessions.batches import REQUEST_SIZE_MAX
 from raft.statemachine import FailureCode
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.http import connections
 from shoal.drivers.http.availability import Availability
 from shoal.drivers.http.bodies import OVERHEAD, TooLarge, read_body

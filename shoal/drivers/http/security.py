@@ -5,7 +5,7 @@ from __future__ import annotations
 from ssl import SSLContext
 
 from raft.arguments import check_type
-from shoal.net.certificates import Files, Pair, read_tls
+from shoal.base.net.certificates import Files, Pair, read_tls
 
 
 def read_security(tls: Files | SSLContext | None, *, plaintext: bool) -> Pair | None:

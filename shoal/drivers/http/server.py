@@ -15,7 +15,10 @@ from typing import Any, Final
 from aiohttp import web
 
 from raft.arguments import check_type
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.certificates import Files, Pair
+from shoal.base.net.listeners import Acceptor
+from shoal.base.net.sockets import tcp_listeners
 from shoal.drivers.http.availability import Availability
 from shoal.drivers.http.bodies import RESULT_MAX
 from shoal.drivers.http.connections import Connections
@@ -25,9 +28,6 @@ from shoal.drivers.http.transfers import SMALL
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.metrics.certificate_expiry import CLIENT_PORT, expiry_times
-from shoal.net.certificates import Files, Pair
-from shoal.net.listeners import Acceptor
-from shoal.net.sockets import tcp_listeners
 
 #: The kernel's queue, and how many connections leave it in one turn of the loop.
 _BACKLOG, _BATCH = 4096, 128

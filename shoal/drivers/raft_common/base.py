@@ -11,8 +11,8 @@ from threading import get_ident
 from typing import Any, ClassVar, Generic, TypeVar
 
 from raft.statemachine import FailureCode
-from shoal import timeouts
-from shoal.cancellation import Interruption
+from shoal.base import timeouts
+from shoal.base.cancellation import Interruption
 from shoal.drivers.raft_common.descriptors import DescriptorWait
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog

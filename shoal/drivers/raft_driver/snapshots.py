@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
 from raft.statemachine.applying.chunks import OpenSnapshot, SnapshotCancelled
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.raft_common.log_messages import SnapshotFailed
 from shoal.drivers.raft_common.workers import Callback, Worker, ignore
 

@@ -20,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from raft.statemachine.health import has_leader
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.raft_common.workers import ignore
 from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.status import own_problems, state_error

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import ClassVar, Final, cast
 
 from memberlist import Address
+from shoal.base.net.tls import HELLO, TlsStream
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.tcp_transport.frames import (
     MAGIC,
@@ -18,7 +19,6 @@ from shoal.drivers.tcp_transport.frames import (
     read_greeting,
 )
 from shoal.drivers.tcp_transport.security import Security
-from shoal.net.tls import HELLO, TlsStream
 
 #: The election timeouts for which a handshake may last, or a peer may be silent.
 SILENCE_MAX: Final = 5

@@ -10,7 +10,8 @@ from typing import Final
 
 from memberlist import Address
 from raft.codec import split_urgent
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
 from shoal.drivers.call_transport.framing import (
     MARKER,
     QUEUE_BYTES_MAX,
@@ -31,7 +32,6 @@ from shoal.drivers.tcp_transport.frames import (
     frame,
 )
 from shoal.drivers.tcp_transport.window import SIZE_MAX, Window
-from shoal.net.addresses import format_address
 
 # These durations are in election timeouts.
 _BACKOFF: Final = 0.05

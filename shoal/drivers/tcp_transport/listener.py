@@ -8,6 +8,9 @@ import socket
 from typing import Final
 
 from memberlist import Address
+from shoal.base.net.addresses import format_address
+from shoal.base.net.listeners import Acceptor
+from shoal.base.net.sockets import UNAVAILABLE, tcp_listeners
 from shoal.drivers.call_transport.framing import MARKER, MalformedBody, Reassembler
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import local_address
@@ -22,9 +25,6 @@ from shoal.drivers.tcp_transport.frames import (
     frame,
 )
 from shoal.drivers.transports import Server
-from shoal.net.addresses import format_address
-from shoal.net.listeners import Acceptor
-from shoal.net.sockets import UNAVAILABLE, tcp_listeners
 
 # The limits of the connections. Beyond each, the oldest is closed.
 _HANDSHAKES_MAX: Final = 128

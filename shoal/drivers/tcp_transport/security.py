@@ -6,9 +6,9 @@ import ssl
 
 from memberlist import Keyring
 from raft.arguments import check_type
+from shoal.base.net.certificates import Files, KeyCertificates, Pair, read_tls
+from shoal.base.net.tls import TlsStream
 from shoal.metrics.certificate_expiry import PEERS, expiry_times
-from shoal.net.certificates import Files, KeyCertificates, Pair, read_tls
-from shoal.net.tls import TlsStream
 
 
 class Security:

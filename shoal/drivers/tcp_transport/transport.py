@@ -8,7 +8,9 @@ from contextlib import asynccontextmanager
 from ssl import SSLContext
 
 from memberlist import Address, Keyring
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
+from shoal.base.net.certificates import Files
 from shoal.drivers.call_transport.framing import Reassembler
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.resolver import Resolver
@@ -24,8 +26,6 @@ from shoal.drivers.transports import (
     finish,
     reassembly_bytes_max,
 )
-from shoal.net.addresses import format_address
-from shoal.net.certificates import Files
 
 
 class TcpTransport:

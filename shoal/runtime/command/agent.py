@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from shoal.platforms import allow_many_files
-from shoal.process.garbage import collect_less_often
-from shoal.serf import process
+from shoal.base.platforms import allow_many_files
+from shoal.runtime.process.garbage import collect_less_often
+from shoal.runtime.serf import process
 
 __all__ = ["main"]
 

@@ -6,10 +6,10 @@ import argparse
 import asyncio
 from collections.abc import Sequence
 
-from shoal.demos.cluster.play import Options, run
 from shoal.drivers.exposure import check_exposure
-from shoal.process.arguments import Parser, address, bind_address, count, seconds, secret
-from shoal.serf.settings import PROFILES
+from shoal.runtime.command.demos.cluster.play import Options, run
+from shoal.runtime.process.arguments import Parser, address, bind_address, count, seconds, secret
+from shoal.runtime.serf.settings import PROFILES
 
 
 def main(arguments: Sequence[str], program: str) -> int:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.consul.command.main import run
 from shoal.errors import CannotStart
+from shoal.runtime.servers.consul.command.main import run
 
 
 def main(arguments: Sequence[str], program: str) -> int:

@@ -8,9 +8,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
-from shoal.demos.coordinates.study import HEADS, PROFILES, UNITS, read_matrix, report, run
-from shoal.process.arguments import Parser
-from shoal.process.terminal import Progress, table, terminal_width
+from shoal.runtime.command.demos.coordinates.study import (
+    HEADS,
+    PROFILES,
+    UNITS,
+    read_matrix,
+    report,
+    run,
+)
+from shoal.runtime.process.arguments import Parser
+from shoal.runtime.process.terminal import Progress, table, terminal_width
 from vivaldi.testing import Jittered, LatencyModel, Matrix, internet
 
 
@@ -66,7 +73,7 @@ def play(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
     if options.picture is None:
         return 0
     try:
-        from shoal.demos.coordinates.picture import draw  # noqa: PLC0415 - the table doesn't need it
+        from shoal.runtime.command.demos.coordinates.picture import draw  # noqa: PLC0415 - the table doesn't need it
 
         draw(options.picture, simulations, matrix.labels, curves)
     except ImportError:

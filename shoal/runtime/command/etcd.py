@@ -9,7 +9,7 @@ from shoal.errors import CannotStart
 
 def main(arguments: Sequence[str], program: str) -> int:
     try:
-        from shoal.etcd.command import run_command  # noqa: PLC0415 - needs the extra
+        from shoal.runtime.servers.etcd.command import run_command  # noqa: PLC0415 - needs the extra
     except ModuleNotFoundError as missing:
         if (missing.name or "shoal").startswith("shoal"):
             raise

@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 
 import shoal
-from shoal.process.exit_codes import run_and_report
-from shoal.process.menu import choose
+from shoal.runtime.process.exit_codes import run_and_report
+from shoal.runtime.process.menu import choose
 
 #: The commands, with the introductory ones first.
 COMMANDS = {
@@ -57,7 +57,7 @@ def call(name: str, arguments: Sequence[str]) -> int:
     atexit.register(gc.freeze)
     gc.disable()
     try:
-        command = importlib.import_module(f"shoal.command.{name.replace('-', '_')}")
+        command = importlib.import_module(f"shoal.runtime.command.{name.replace('-', '_')}")
     finally:
         gc.enable()
     code: int = command.main(arguments, f"shoal {name}")

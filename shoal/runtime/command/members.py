@@ -8,15 +8,15 @@ from functools import partial
 
 from memberlist.node import Address, Node
 from memberlist.wire.security import Keyring
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.text import printable
 from shoal.errors import Unreachable
-from shoal.member.list_remote import list_remote_members
-from shoal.member.remote_member import decode_member
-from shoal.net.addresses import format_address
-from shoal.net.race import AllFailed, addresses_of, race
-from shoal.node.cluster.server_tag import TAG, parse_server
-from shoal.parsing.text import printable
-from shoal.process.arguments import Parser, add_place
-from shoal.process.terminal import table, terminal_width
+from shoal.runtime.member.list_remote import list_remote_members
+from shoal.runtime.member.remote_member import decode_member
+from shoal.runtime.net.race import AllFailed, addresses_of, race
+from shoal.runtime.node.cluster.server_tag import TAG, parse_server
+from shoal.runtime.process.arguments import Parser, add_place
+from shoal.runtime.process.terminal import table, terminal_width
 
 
 def main(arguments: Sequence[str], program: str) -> int:

@@ -13,15 +13,15 @@ from serfevents import SerfEventsError, Status
 from serfevents.keytext import decode_key
 from serfevents.outputs import KeysAnswered, RotationAdvanced, RotationStopped, Stage
 from serfevents.wire.states import decode_state
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.text import printable
 from shoal.errors import CannotJoin, Refused, Unreachable
-from shoal.member.application import Application
-from shoal.member.core import MemberCore
-from shoal.member.list_remote import LIMITS, request_state
-from shoal.net.addresses import format_address
-from shoal.parsing.text import printable
-from shoal.process.arguments import Parser, add_place, seconds, text
-from shoal.process.logs import printed_log
-from shoal.process.run import run
+from shoal.runtime.member.application import Application
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.member.list_remote import LIMITS, request_state
+from shoal.runtime.process.arguments import Parser, add_place, seconds, text
+from shoal.runtime.process.logs import printed_log
+from shoal.runtime.process.run import run
 
 #: Seconds between two attempts.
 PAUSE = 1.0

@@ -6,12 +6,12 @@ import argparse
 from collections.abc import Sequence
 from pathlib import Path
 
-from shoal.parsing.text import read_text_file
-from shoal.process.arguments import Parser, natural
-from shoal.visualise.film import Film, Record, Stage
-from shoal.visualise.page import page
-from shoal.visualise.records import RecordError, read_records, write_record
-from shoal.visualise.scenarios import SCENARIOS, shoot
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.process.arguments import Parser, natural
+from shoal.runtime.visualise.film import Film, Record, Stage
+from shoal.runtime.visualise.page import page
+from shoal.runtime.visualise.records import RecordError, read_records, write_record
+from shoal.runtime.visualise.scenarios import SCENARIOS, shoot
 
 NODES_MAX = 200
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.zookeeper.command import run_command
+from shoal.runtime.servers.zookeeper.command import run_command
 
 
 def main(arguments: Sequence[str], program: str) -> int:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, Final
 
-from shoal.etcd_api.classes import message_classes
-from shoal.etcd_api.definitions import PACKAGES
+from shoal.runtime.etcd_api.classes import message_classes
+from shoal.runtime.etcd_api.definitions import PACKAGES
 
 #: A namespace of all protobuf message classes, named without their protobuf package.
 pb: Final[Any] = SimpleNamespace(**message_classes(PACKAGES))

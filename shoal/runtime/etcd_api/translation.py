@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kvstore.dialects.etcd import messages as values
-from shoal.etcd_api import pb
+from shoal.runtime.etcd_api import pb
 
 _ORDERS: Final[Any] = ("NONE", "ASCEND", "DESCEND")
 _SORTS: Final[Any] = ("KEY", "VERSION", "CREATE", "MOD", "VALUE")

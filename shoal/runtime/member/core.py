@@ -34,14 +34,17 @@ from serfevents import (
     SerfEventsError,
     UserEventReceived,
 )
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.arguments import Keys, check_count, read_keys
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.exposure import check_exposure
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again, describe_os_error
-from shoal.member.application import Application
-from shoal.member.discovery import Discovery
-from shoal.member.log_messages import MemberLogger
-from shoal.member.metrics import member_metrics
-from shoal.member.options import (
+from shoal.metrics import render
+from shoal.runtime.member.application import Application
+from shoal.runtime.member.discovery import Discovery
+from shoal.runtime.member.log_messages import MemberLogger
+from shoal.runtime.member.metrics import member_metrics
+from shoal.runtime.member.options import (
     Profile,
     check_limits,
     check_name,
@@ -53,17 +56,14 @@ from shoal.member.options import (
     read_advertised,
     read_directory,
 )
-from shoal.member.platform import Platform
-from shoal.member.seeds import Seeds, parse_seeds
-from shoal.member.states import StateFeed
-from shoal.member.streams import Events, QueryResponses, StateEvents, Stream
-from shoal.metrics import render
-from shoal.net.addresses import format_address
-from shoal.net.local_address import reachable
-from shoal.parsing.arguments import Keys, check_count, read_keys
+from shoal.runtime.member.platform import Platform
+from shoal.runtime.member.seeds import Seeds, parse_seeds
+from shoal.runtime.member.states import StateFeed
+from shoal.runtime.member.streams import Events, QueryResponses, StateEvents, Stream
+from shoal.runtime.net.local_address import reachable
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.running import Running
 from shoal.serf.agent import SerfAgent
-from shoal.serf.files import FileError
-from shoal.serf.running import Running
 
 _T = TypeVar("_T")
 

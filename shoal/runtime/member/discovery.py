@@ -16,16 +16,16 @@ from typing import Any, Protocol
 
 from memberlist import Address, JoinFinished, Keyring
 from serfevents import Member as Peer
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import OWN_ADDRESS, CannotJoin, NotRunning, Refused
-from shoal.member.keys import PAUSE, find_key
-from shoal.member.log_messages import MemberLogger
-from shoal.member.options import read_advertised
-from shoal.member.platform import Platform
-from shoal.member.seeds import due
-from shoal.net.addresses import format_address
-from shoal.net.local_address import moved_to, reachable
+from shoal.runtime.member.keys import PAUSE, find_key
+from shoal.runtime.member.log_messages import MemberLogger
+from shoal.runtime.member.options import read_advertised
+from shoal.runtime.member.platform import Platform
+from shoal.runtime.member.seeds import due
+from shoal.runtime.net.local_address import moved_to, reachable
 from shoal.serf.agent import SerfAgent
 
 # ruff: noqa: SLF001 - `_Member` lists the internal methods that a core lends to its discovery

@@ -13,9 +13,9 @@ from random import SystemRandom
 from typing import Final
 
 from memberlist import Address
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.errors import Unreachable
-from shoal.net.race import AllFailed, race
+from shoal.runtime.net.race import AllFailed, race
 
 #: Maximum number of peers that one search queries, and its timeout in seconds.
 PEERS_MAX, TIMEOUT = 5, 2.0

@@ -23,10 +23,10 @@ from memberlist.wire.streams import (
     encode_push_pull,
     seal_stream,
 )
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
 from shoal.drivers.shared import CHUNK
 from shoal.errors import Unreachable, describe_os_error
-from shoal.net.addresses import format_address
 
 #: The response size limits, which equal the defaults of `memberlist.Config`. The values are
 #: repeated here because importing `Config` would take longer than the request itself.

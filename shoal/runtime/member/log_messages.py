@@ -28,11 +28,11 @@ from serfevents import (
     NameConflictSeen,
     PayloadRejected,
 )
-from shoal.net.addresses import format_address
-from shoal.parsing.text import printable
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.text import printable
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.narration import describe_rejection
 from shoal.serf.agent import WrongPool
-from shoal.serf.journal import Journal
-from shoal.serf.narration import describe_rejection
 
 #: The maximum number of (host, reason) pairs that are remembered to suppress repeated warnings.
 COMPLAINTS_MAX = 256

@@ -13,8 +13,8 @@ from typing import Literal, TypeAlias
 import memberlist
 import serfevents
 from memberlist import Address, parse_address
-from shoal.member.seeds import DEFAULT_PORT
-from shoal.serf.settings import PROFILES
+from shoal.runtime.member.seeds import DEFAULT_PORT
+from shoal.runtime.serf.settings import PROFILES
 
 #: Maximum size of a member's name in bytes, as in the `memberlist` package.
 NAME_MAX = 128

@@ -9,13 +9,13 @@ from typing import Any, Final, Protocol
 import memberlist
 from memberlist import Address
 from serfevents.snapshots.steps import REPLACEMENT_SUFFIX
+from shoal.base.platforms import sync_path
 from shoal.drivers.asyncio_driver import Driver
-from shoal.member.application import Application
-from shoal.member.list_remote import list_remote_members
-from shoal.member.log_messages import MemberLogger
-from shoal.member.seeds import resolve
-from shoal.platforms import sync_path
-from shoal.serf.snapshots import SnapshotFile
+from shoal.runtime.member.application import Application
+from shoal.runtime.member.list_remote import list_remote_members
+from shoal.runtime.member.log_messages import MemberLogger
+from shoal.runtime.member.seeds import resolve
+from shoal.runtime.serf.snapshots import SnapshotFile
 
 _SNAPSHOT: Final = "members.snapshot"
 

@@ -9,8 +9,8 @@ from struct import unpack
 from typing import Final, NamedTuple
 
 from serfevents import Member as Peer
-from shoal.engine.fork import ProcessBound
-from shoal.parsing.arguments import check_count
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.parsing.arguments import check_count
 
 #: The number of points per member on the ring. With 256 points, a member's share of the hashed keys
 #: deviates from the mean by about 6%. All processes must agree on this number and on the hash

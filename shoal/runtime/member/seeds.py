@@ -13,7 +13,7 @@ from typing import TypeAlias, TypeGuard
 
 from memberlist import Address, parse_address
 from memberlist.node import canonical
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 
 #: The default gossip port. Source: memberlist's and Serf's default.
 DEFAULT_PORT = 7946

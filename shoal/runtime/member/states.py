@@ -8,13 +8,13 @@ from types import MappingProxyType
 from typing import Any, TypeAlias, TypeVar
 
 from memberlist import MemberState
-from shoal import timeouts
-from shoal.engine.fork import ProcessBound
-from shoal.engine.latch import Latch
+from shoal.base import timeouts
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.latch import Latch
+from shoal.base.parsing.arguments import check_count
 from shoal.errors import NotRunning, again
-from shoal.member.options import check_timeout
-from shoal.member.streams import REFUSAL_PAUSE
-from shoal.parsing.arguments import check_count
+from shoal.runtime.member.options import check_timeout
+from shoal.runtime.member.streams import REFUSAL_PAUSE
 
 _T = TypeVar("_T")
 

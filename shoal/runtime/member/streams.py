@@ -21,8 +21,8 @@ from serfevents import (
     QueryReceived,
     UserEventReceived,
 )
-from shoal.engine.fork import ProcessBound
-from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.engine.mailbox import Mailbox, own_mailbox, resolve
 from shoal.errors import NotRunning, again
 
 

@@ -7,14 +7,14 @@ from typing import Any
 
 from memberlist import Keyring
 from raft.discovery.roster import Roster
+from shoal.base.net.certificates import Certificates, KeyCertificates
 from shoal.drivers.asyncio_driver import Driver
-from shoal.member.application import Application
-from shoal.net.certificates import Certificates, KeyCertificates
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.server.gateway import GatewayDriver
-from shoal.node.state.replica import Replica
-from shoal.node.wire.responses import Answer, Refused
+from shoal.runtime.member.application import Application
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.server.gateway import GatewayDriver
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.responses import Answer, Refused
 
 # ruff: noqa: ARG002 - the arguments are for subclasses
 

@@ -24,36 +24,36 @@ from memberlist import Address
 from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from serfevents import Config, MembersChanged
+from shoal.base.net.addresses import format_address
 from shoal.coordination.api import CoordinationAPI
 from shoal.errors import CannotStart, NotRunning, ShoalError
-from shoal.member.core import MemberCore
 from shoal.metrics import render
-from shoal.net.addresses import format_address
-from shoal.net.local_address import reachable
-from shoal.node.application import NodeApplication
-from shoal.node.client.client import StoreClient
-from shoal.node.client.seed_monitor import SeedMonitor
-from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.lineage import Relation
-from shoal.node.cluster.machine import NodeMachine, ServerOptions
-from shoal.node.cluster.outputs import (
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.net.local_address import reachable
+from shoal.runtime.node.application import NodeApplication
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.seed_monitor import SeedMonitor
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.lineage import Relation
+from shoal.runtime.node.cluster.machine import NodeMachine, ServerOptions
+from shoal.runtime.node.cluster.outputs import (
     BootstrapStuck,
     ClusterEntered,
     ClusterForeign,
     DirectoryCopied,
     SaveBootstrapState,
 )
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.parts import Resources, Server
-from shoal.node.platform import NodePlatform
-from shoal.node.server.gateway import GatewayDriver
-from shoal.node.server.server import StoreServer
-from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.settings import NodeSettings
-from shoal.node.state.snapshots import COMPACT_EVERY
-from shoal.node.wire.certificate_expiry import expiry_metrics
-from shoal.node.wire.responses import Answered
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.parts import Resources, Server
+from shoal.runtime.node.platform import NodePlatform
+from shoal.runtime.node.server.gateway import GatewayDriver
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.server.tls_policy import TlsPolicy
+from shoal.runtime.node.settings import NodeSettings
+from shoal.runtime.node.state.snapshots import COMPACT_EVERY
+from shoal.runtime.node.wire.certificate_expiry import expiry_metrics
+from shoal.runtime.node.wire.responses import Answered
 
 LOGGER = logging.getLogger("shoal.node")
 

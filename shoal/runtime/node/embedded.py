@@ -10,16 +10,16 @@ from typing import Any, Final, Self
 from raft import Role
 from shoal.drivers.asyncio_driver import Driver
 from shoal.metrics import Family
-from shoal.node.admin.overview import foreign_gauge
-from shoal.node.application import NodeApplication
-from shoal.node.client.client import StoreClient
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import NodeCore
-from shoal.node.server.metrics import Timings
-from shoal.node.server.server import Answering
-from shoal.node.state.versions import INITIAL
-from shoal.node.wire.certificate_expiry import expiry_metrics
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.admin.overview import foreign_gauge
+from shoal.runtime.node.application import NodeApplication
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.server.metrics import Timings
+from shoal.runtime.node.server.server import Answering
+from shoal.runtime.node.state.versions import INITIAL
+from shoal.runtime.node.wire.certificate_expiry import expiry_metrics
+from shoal.runtime.node.wire.responses import Answer, Done
 
 __all__ = ["EmbeddedNode"]
 

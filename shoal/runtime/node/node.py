@@ -13,38 +13,38 @@ import memberlist
 import raft
 import serfevents
 from kvstore.results import CountOk
+from shoal.base.engine import backend
+from shoal.base.engine.calls import Pending
+from shoal.base.engine.mailbox import Mailbox, own_mailbox
+from shoal.base.net.certificates import Files
+from shoal.base.parsing.arguments import Keys, arguments_of, check_request_timeout
 from shoal.coordination.barrier import BARRIERS, sweep_barriers
 from shoal.coordination.coordinator import Coordinator
 from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
-from shoal.engine import backend
-from shoal.engine.calls import Pending
-from shoal.engine.mailbox import Mailbox, own_mailbox
 from shoal.errors import NotRunning, ShoalError
-from shoal.member.member import Member
-from shoal.member.options import Profile, warn_of_unused_key
-from shoal.member.seeds import Seeds
-from shoal.net.certificates import Files
-from shoal.node.application import NodeApplication
-from shoal.node.client.client import StoreClient
-from shoal.node.client.pending import plain
-from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import NodeCore
-from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.platform import NodePlatform
-from shoal.node.readable import until_readable
-from shoal.node.readiness import why_not_ready
-from shoal.node.settings import REQUEST_TIMEOUT
-from shoal.node.state.replica import Replica
-from shoal.node.wire.batches import Batching
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.status import ClusterStatus
-from shoal.parsing.arguments import Keys, arguments_of, check_request_timeout
+from shoal.runtime.member.member import Member
+from shoal.runtime.member.options import Profile, warn_of_unused_key
+from shoal.runtime.member.seeds import Seeds
+from shoal.runtime.node.application import NodeApplication
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.objects.messages import PREFIX as OBJECT_PREFIX
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.platform import NodePlatform
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.node.readiness import why_not_ready
+from shoal.runtime.node.settings import REQUEST_TIMEOUT
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.status import ClusterStatus
 
 if TYPE_CHECKING:
-    from shoal.node.objects.handle import Replicated
+    from shoal.runtime.node.objects.handle import Replicated
 
 __all__ = ["Node"]
 
@@ -214,7 +214,7 @@ class Node(Member, Coordinator):
             TypeError: `cls` has no methods decorated with `writes` or `reads`, or such a method has
                 an unsupported signature.
         """
-        from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415 - slow to load
+        from shoal.runtime.node.objects.handle import Caller, Replicated  # noqa: PLC0415 - slow to load
 
         return Replicated(Caller(self._backend, name, cls))
 

@@ -11,21 +11,21 @@ from attrs import frozen
 
 from memberlist import Address
 from serfevents.status import Status
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.disk.log_directory import LogDirectory
 from shoal.metrics import render
-from shoal.node.admin.service import AdminService
-from shoal.node.client.client import StoreClient
-from shoal.node.client.local import LocalClient
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.platform import NodePlatform
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.metrics import store_metrics
-from shoal.node.server.server import StoreServer
-from shoal.node.settings import NodeSettings
-from shoal.node.wire.responses import Done
-from shoal.node.wire.status import STATUS_REQUEST, decode_status
-from shoal.storage.log_directory import LogDirectory
+from shoal.runtime.node.admin.service import AdminService
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.local import LocalClient
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.platform import NodePlatform
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.metrics import store_metrics
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.settings import NodeSettings
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.node.wire.status import STATUS_REQUEST, decode_status
 
 #: Election timeouts for which one of two voters waits for its removal when it leaves.
 REMOVAL_TIMEOUT: Final = 10

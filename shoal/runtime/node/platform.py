@@ -12,25 +12,25 @@ from typing import Final
 
 from memberlist import Address, Keyring
 from raft import RaftError
+from shoal.base.engine.executor import in_thread
+from shoal.base.net.addresses import format_address
+from shoal.base.net.certificates import Certificates
+from shoal.base.net.sockets import tcp_listener
+from shoal.disk.directory_lock import DirectoryInUse
+from shoal.disk.log_directory import LogDirectory
 from shoal.drivers.shared import find_own
-from shoal.engine.executor import in_thread
 from shoal.errors import CannotStart, describe_os_error
-from shoal.member.list_remote import list_remote_members
-from shoal.member.platform import Platform
-from shoal.member.remote_member import RemoteMember, decode_member
-from shoal.net.addresses import format_address
-from shoal.net.certificates import Certificates
-from shoal.net.sockets import tcp_listener
-from shoal.node.client.client import StoreClient
-from shoal.node.cluster.machine import ServerOptions
-from shoal.node.objects.service import ObjectService
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.log_writer import InlineLogWriter, LogWriter
-from shoal.node.server.server import StoreServer
-from shoal.node.server.store_directory import open_store
-from shoal.node.state.replica import CannotRestore, Replica
-from shoal.storage.directory_lock import DirectoryInUse
-from shoal.storage.log_directory import LogDirectory
+from shoal.runtime.member.list_remote import list_remote_members
+from shoal.runtime.member.platform import Platform
+from shoal.runtime.member.remote_member import RemoteMember, decode_member
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.cluster.machine import ServerOptions
+from shoal.runtime.node.objects.service import ObjectService
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.log_writer import InlineLogWriter, LogWriter
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.server.store_directory import open_store
+from shoal.runtime.node.state.replica import CannotRestore, Replica
 
 #: The errors of `bind` that concern the port rather than the host address.
 _PORT_ERRORS: Final = {errno.EADDRINUSE, errno.EACCES}

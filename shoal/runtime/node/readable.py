@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from shoal.node.state.replica import Replica
+    from shoal.runtime.node.state.replica import Replica
 
 
 async def until_readable(replica: Replica) -> None:

@@ -8,9 +8,9 @@ from collections.abc import Set as AbstractSet
 from raft.discovery.bootstrap import is_bootstrapped
 from raft.discovery.peers import server_name
 from shoal.errors import NotRunning
-from shoal.node.admin.service import REMOVED
-from shoal.node.cluster.server_tag import ServerInfo, as_peers
-from shoal.node.core import NodeCore, is_disk_full
+from shoal.runtime.node.admin.service import REMOVED
+from shoal.runtime.node.cluster.server_tag import ServerInfo, as_peers
+from shoal.runtime.node.core import NodeCore, is_disk_full
 
 
 def why_not_ready(core: NodeCore) -> str:

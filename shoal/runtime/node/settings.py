@@ -10,12 +10,12 @@ from typing import Any, Final
 from attrs import field, fields_dict, frozen
 
 import raft
-from shoal.member.options import check_port
-from shoal.net.certificates import Certificates, Pair, read_tls
-from shoal.node.objects.definition import ServerDefinition, define_all
-from shoal.node.state.limits import Limits
-from shoal.node.wire.framing import clamp_to_frame_size
-from shoal.parsing.arguments import check_count, check_request_timeout
+from shoal.base.net.certificates import Certificates, Pair, read_tls
+from shoal.base.parsing.arguments import check_count, check_request_timeout
+from shoal.runtime.member.options import check_port
+from shoal.runtime.node.objects.definition import ServerDefinition, define_all
+from shoal.runtime.node.state.limits import Limits
+from shoal.runtime.node.wire.framing import clamp_to_frame_size
 
 #: The default timeout of a store request, in seconds.
 REQUEST_TIMEOUT: Final = 30.0

@@ -15,9 +15,9 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
+from shoal.base.platforms import kill_group
 from shoal.errors import describe_os_error
-from shoal.platforms import kill_group
-from shoal.process.exit_codes import SIGNALLED
+from shoal.runtime.process.exit_codes import SIGNALLED
 
 #: Seconds that a command has to exit after SIGTERM or SIGINT, before it receives SIGKILL.
 GRACE = 5.0

@@ -9,9 +9,9 @@ from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from shoal.platforms import add_signal_handler, is_pollable_pipe, run_server, signals
-from shoal.process.exit_codes import SIGNALLED
-from shoal.process.terminal import PROGRESS_DELAY
+from shoal.base.platforms import add_signal_handler, is_pollable_pipe, run_server, signals
+from shoal.runtime.process.exit_codes import SIGNALLED
+from shoal.runtime.process.terminal import PROGRESS_DELAY
 
 
 def run(work: Coroutine[Any, Any, int]) -> int:

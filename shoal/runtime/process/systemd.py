@@ -6,7 +6,7 @@ import os
 import socket
 from contextlib import suppress
 
-from shoal.platforms import unix_socket
+from shoal.base.platforms import unix_socket
 
 
 def notify(state: str) -> None:

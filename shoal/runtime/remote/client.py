@@ -9,19 +9,19 @@ from inspect import iscoroutinefunction
 from math import isfinite
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from shoal.base.engine import backend
+from shoal.base.engine.fork import ProcessBound
+from shoal.base.parsing.arguments import check_request_timeout, read_keys
 from shoal.coordination.arguments import check_name
 from shoal.coordination.coordinator import Coordinator
-from shoal.engine import backend
-from shoal.engine.fork import ProcessBound
 from shoal.errors import NotRunning, Refused
-from shoal.parsing.arguments import check_request_timeout, read_keys
-from shoal.remote.base import CLOSED, RemoteStore, Tls
-from shoal.remote.postgresql.factory import BackendFactory
-from shoal.remote.postgresql.url import PostgresqlUrl
-from shoal.remote.url import Url, parse_url
+from shoal.runtime.remote.base import CLOSED, RemoteStore, Tls
+from shoal.runtime.remote.postgresql.factory import BackendFactory
+from shoal.runtime.remote.postgresql.url import PostgresqlUrl
+from shoal.runtime.remote.url import Url, parse_url
 
 if TYPE_CHECKING:
-    from shoal.node.objects.handle import Replicated
+    from shoal.runtime.node.objects.handle import Replicated
 
 _T = TypeVar("_T")
 
@@ -126,8 +126,8 @@ class Client(Coordinator, ProcessBound):
             TypeError: The class has no methods decorated with `writes` or `reads`, or their
                 annotations are not supported.
         """
-        from shoal.node.client.store import ShoalBackend  # noqa: PLC0415 - slow to load
-        from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415
+        from shoal.runtime.node.client.store import ShoalBackend  # noqa: PLC0415 - slow to load
+        from shoal.runtime.node.objects.handle import Caller, Replicated  # noqa: PLC0415
 
         if not isinstance(self._backend, ShoalBackend):
             raise Refused(
@@ -206,7 +206,7 @@ def connect(
                 "a user and a password apply only to etcd and PostgreSQL: with shoal://, pass "
                 "key= or tls="
             )
-        from shoal.remote.shoal import ShoalServers  # noqa: PLC0415
+        from shoal.runtime.remote.shoal import ShoalServers  # noqa: PLC0415
 
         keys = read_keys(key)
         return Client(target, backend.core(ShoalServers)(name, target, timeout, keys, tls))
@@ -214,7 +214,7 @@ def connect(
         raise ValueError(
             "key= applies only to shoal:// URLs: with etcd, pass tls=, or user= and password="
         )
-    from shoal.remote.etcd import make_store  # noqa: PLC0415
+    from shoal.runtime.remote.etcd import make_store  # noqa: PLC0415
 
     return Client(target, make_store(name, target, timeout, tls, login))
 

@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from memberlist.node import Address
-from shoal.net.race import STAGGER, AllFailed, addresses_of, race
-from shoal.net.sockets import tcp_socket
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.connection import CONNECT_TIMEOUT
-from shoal.node.wire.tunnel import ACCEPTED, encode_tunnel_request
+from shoal.base.net.sockets import tcp_socket
+from shoal.runtime.net.race import STAGGER, AllFailed, addresses_of, race
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.wire.connection import CONNECT_TIMEOUT
+from shoal.runtime.node.wire.tunnel import ACCEPTED, encode_tunnel_request
 
 
 class Gateways:

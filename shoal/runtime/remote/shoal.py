@@ -16,26 +16,26 @@ from memberlist.node import Address
 from memberlist.wire.security import Keyring
 from raft.discovery.peers import Stage
 from serfevents.status import Status
+from shoal.base.net.addresses import format_address
+from shoal.base.net.tls import TlsStream
 from shoal.errors import Unreachable
-from shoal.member.list_remote import list_remote_members
-from shoal.member.remote_member import decode_member
-from shoal.net.addresses import format_address
-from shoal.net.race import STAGGER, AllFailed, addresses_of, race
-from shoal.net.tls import TlsStream
-from shoal.node.client.backoff import Backoff
-from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.server_tag import ServerInfo, list_servers, servers_of
-from shoal.node.revisions import above_lost_numbers
-from shoal.node.wire.batches import Batching
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Done
-from shoal.node.wire.skip import encode_skip
-from shoal.node.wire.status import STATUS_REQUEST, decode_absent, decode_status, has_servers
-from shoal.remote.base import CLOSED, RemoteStore, Tls
-from shoal.remote.gateways import Gateways
-from shoal.remote.url import Url
+from shoal.runtime.member.list_remote import list_remote_members
+from shoal.runtime.member.remote_member import decode_member
+from shoal.runtime.net.race import STAGGER, AllFailed, addresses_of, race
+from shoal.runtime.node.client.backoff import Backoff
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.server_tag import ServerInfo, list_servers, servers_of
+from shoal.runtime.node.revisions import above_lost_numbers
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.node.wire.skip import encode_skip
+from shoal.runtime.node.wire.status import STATUS_REQUEST, decode_absent, decode_status, has_servers
+from shoal.runtime.remote.base import CLOSED, RemoteStore, Tls
+from shoal.runtime.remote.gateways import Gateways
+from shoal.runtime.remote.url import Url
 
 #: The maximum time in seconds to retry a cluster member that does not respond.
 START = 10.0
@@ -335,7 +335,7 @@ def _encrypting(keyring: Keyring, tls: Tls) -> Callable[[], TlsStream | None]:
     if not keyring and tls is None:
         return lambda: None
     # Import lazily, because importing `cryptography` takes longer than a short command.
-    from shoal.net.certificates import ClientCertificates, read_tls  # noqa: PLC0415
+    from shoal.base.net.certificates import ClientCertificates, read_tls  # noqa: PLC0415
 
     if tls is not None:
         return read_tls(tls, serves=False).connecting

@@ -29,13 +29,13 @@ from serfevents import (
     compile_expression,
 )
 from serfevents.queries import INTERNAL_PREFIX, PING
-from shoal.serf import records
-from shoal.serf.event_filters import Happening, parse_filters
-from shoal.serf.files import FileError
-from shoal.serf.journal import rank
-from shoal.serf.rpc import Client
-from shoal.serf.service import QueryEvent, Service
-from shoal.serf.session import STREAMS_MAX, Asked
+from shoal.runtime.serf import records
+from shoal.runtime.serf.event_filters import Happening, parse_filters
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.journal import rank
+from shoal.runtime.serf.rpc import Client
+from shoal.runtime.serf.service import QueryEvent, Service
+from shoal.runtime.serf.session import STREAMS_MAX, Asked
 
 FILTER_INVALID = "Invalid event filter"
 STREAM_EXISTS = "Stream with given sequence exists"

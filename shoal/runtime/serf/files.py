@@ -23,9 +23,9 @@ from typing import BinaryIO
 
 from attrs import frozen
 
-from shoal.parsing import values
-from shoal.parsing.text import read_text_file
-from shoal.platforms import open_binary, set_access, sync_file, sync_parents, sync_path
+from shoal.base.parsing import values
+from shoal.base.parsing.text import read_text_file
+from shoal.base.platforms import open_binary, set_access, sync_file, sync_parents, sync_path
 
 # The example contains no real key, because users would copy the key.
 KEYRING_EXAMPLE = '["<output of `serf keygen`>"]'

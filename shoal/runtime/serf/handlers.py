@@ -23,9 +23,9 @@ from attrs import frozen
 
 from memberlist import MemberlistError
 from serfevents import Member, MembersChanged, QueryReceived, SerfEventsError, UserEventReceived
-from shoal.net.pipes import kill
-from shoal.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
-from shoal.serf.journal import Journal
+from shoal.runtime.net.pipes import kill
+from shoal.runtime.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
+from shoal.runtime.serf.journal import Journal
 
 #: The maximum size of a script's output, in bytes. As in Serf, only the end of the output is kept.
 OUTPUT_MAX = 8 * 1024

@@ -27,8 +27,8 @@ from serfevents import (
     NameConflictSeen,
     PayloadRejected,
 )
+from shoal.runtime.serf.journal import Journal
 from shoal.serf.agent import NotSent, WrongPool
-from shoal.serf.journal import Journal
 
 WORDS = {
     Change.JOIN: "EventMemberJoin",

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 
 from memberlist import MemberlistError
 from serfevents import SerfEventsError
+from shoal.base.platforms import SIGHUP, add_signal_handler, run_server, signals
 from shoal.errors import CannotStart
-from shoal.platforms import SIGHUP, add_signal_handler, run_server, signals
-from shoal.serf.commands import Commands, list_errors
-from shoal.serf.files import FileError
-from shoal.serf.journal import Journal
-from shoal.serf.options import HelpWanted, OptionError, doubts, parse, usage
-from shoal.serf.rpc import RpcServer
-from shoal.serf.service import Service
+from shoal.runtime.serf.commands import Commands, list_errors
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.options import HelpWanted, OptionError, doubts, parse, usage
+from shoal.runtime.serf.rpc import RpcServer
+from shoal.runtime.serf.service import Service
 
 
 class Process:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from serfevents import KeysAnswered, Member, MembersChanged, QueryReceived, UserEventReceived
-from shoal.serf.event_filters import Happening, kind_of
+from shoal.runtime.serf.event_filters import Happening, kind_of
 from vivaldi import Coordinate
 
 Body = dict[str, Any]

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Any
 
 from memberlist import Address
-from shoal import timeouts
-from shoal.net.listeners import Acceptor, Listeners, RareWarnings, streams
-from shoal.serf.journal import Journal
-from shoal.serf.session import Asked, RpcSession
+from shoal.base import timeouts
+from shoal.base.net.listeners import Acceptor, Listeners, RareWarnings, streams
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.session import Asked, RpcSession
 
 #: The maximum number of concurrent clients. Further clients are disconnected.
 CLIENTS_MAX = 256

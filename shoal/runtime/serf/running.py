@@ -14,10 +14,10 @@ from typing import Any, TypeVar
 import serfevents
 from memberlist import Address, AddressUnreachable, JoinFinished, PingCompleted
 from serfevents import Left, Remember
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.drivers.asyncio_driver import Driver
+from shoal.runtime.serf.snapshots import SnapshotFile
 from shoal.serf.agent import SerfAgent
-from shoal.serf.snapshots import SnapshotFile
 
 #: The seconds added to the configured timeouts when waiting for a graceful leave to complete.
 LEAVE_MARGIN = 2.0

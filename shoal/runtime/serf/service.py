@@ -31,18 +31,18 @@ from serfevents import (
     UserEventReceived,
 )
 from shoal.errors import CannotStart
-from shoal.net.local_address import reachable
-from shoal.serf import files
+from shoal.runtime.net.local_address import reachable
+from shoal.runtime.serf import files
+from shoal.runtime.serf.event_filters import Happening, title
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.handlers import Handlers
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.narration import narrate
+from shoal.runtime.serf.options import DEFAULT_PORT, Options
+from shoal.runtime.serf.running import Running
+from shoal.runtime.serf.settings import events_config, membership_config
+from shoal.runtime.serf.snapshots import SnapshotFile
 from shoal.serf.agent import SerfAgent, StoreKeys
-from shoal.serf.event_filters import Happening, title
-from shoal.serf.files import FileError
-from shoal.serf.handlers import Handlers
-from shoal.serf.journal import Journal
-from shoal.serf.narration import narrate
-from shoal.serf.options import DEFAULT_PORT, Options
-from shoal.serf.running import Running
-from shoal.serf.settings import events_config, membership_config
-from shoal.serf.snapshots import SnapshotFile
 from vivaldi import Config as CoordinateConfig
 
 QueryEvent = QueryAcknowledged | QueryAnswered | QueryFinished

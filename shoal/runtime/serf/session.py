@@ -26,7 +26,7 @@ from typing import Any
 import msgpack
 from attrs import frozen
 
-from shoal.serf.requests import COMMANDS, ELEMENTS_MAX, HEADER, BadRequest, read_fields
+from shoal.runtime.serf.requests import COMMANDS, ELEMENTS_MAX, HEADER, BadRequest, read_fields
 
 #: The only version of the RPC protocol.
 RPC_VERSION = 1

@@ -13,7 +13,7 @@ import memberlist
 import serfevents
 
 if TYPE_CHECKING:  # avoids loading the command line parser at run time
-    from shoal.serf.options import Options
+    from shoal.runtime.serf.options import Options
 
 #: The `memberlist` configuration of each profile. The `local` profile uses a retransmit multiplier
 #: of 4, like `lan` and `wan`. The lower multiplier of Serf's own `local` profile makes a member

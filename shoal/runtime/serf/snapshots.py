@@ -16,10 +16,10 @@ from serfevents.snapshots.snapshot import FLUSH_INTERVAL, RETRY_INTERVAL, Snapsh
 from serfevents.snapshots.steps import (
     replacing_steps,
 )
-from shoal.platforms import RENAMES_OPEN_FILES, sync_file
-from shoal.serf.files import FileError
-from shoal.serf.journal import Journal
-from shoal.storage.serf_snapshot import carry_out, recover
+from shoal.base.platforms import RENAMES_OPEN_FILES, sync_file
+from shoal.disk.serf_snapshot import carry_out, recover
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.journal import Journal
 
 
 class SnapshotFile:

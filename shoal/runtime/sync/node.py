@@ -10,16 +10,16 @@ from typing import TypeVar
 import memberlist
 import raft
 import serfevents
-from shoal.member.options import Profile
-from shoal.member.seeds import Seeds
-from shoal.net.certificates import Files
-from shoal.node import node
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.settings import REQUEST_TIMEOUT
-from shoal.node.wire.status import ClusterStatus
-from shoal.parsing.arguments import Keys, arguments_of
-from shoal.sync.member import MemberMethods
-from shoal.sync.objects import Replicated
+from shoal.base.net.certificates import Files
+from shoal.base.parsing.arguments import Keys, arguments_of
+from shoal.runtime.member.options import Profile
+from shoal.runtime.member.seeds import Seeds
+from shoal.runtime.node import node
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.settings import REQUEST_TIMEOUT
+from shoal.runtime.node.wire.status import ClusterStatus
+from shoal.runtime.sync.member import MemberMethods
+from shoal.runtime.sync.objects import Replicated
 from shoal.sync.store import Coordinator
 
 _T = TypeVar("_T")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
-from shoal.node.objects.definition import Method
-from shoal.node.objects.handle import Caller
-from shoal.node.objects.messages import Body
+from shoal.runtime.node.objects.definition import Method
+from shoal.runtime.node.objects.handle import Caller
+from shoal.runtime.node.objects.messages import Body
 
 _T = TypeVar("_T")
 _R = TypeVar("_R")

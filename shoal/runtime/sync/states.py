@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from shoal.engine.fork import ProcessBound
-from shoal.member import states
-from shoal.member.options import check_timeout
-from shoal.member.states import Snapshot, StateFeed
+from shoal.base.engine.fork import ProcessBound
+from shoal.runtime.member import states
+from shoal.runtime.member.options import check_timeout
+from shoal.runtime.member.states import Snapshot, StateFeed
 from shoal.sync.blocking import BlockingWrapper
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raft import AddVoter, RemoveMember
 from raft.testing import Cluster
-from shoal.visualise.director import Director
+from shoal.runtime.visualise.director import Director
 
 
 def election(director: Director) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from shoal.visualise.director import Director
+from shoal.runtime.visualise.director import Director
 from vivaldi import Client, Config
 from vivaldi.testing import Simulation, clusters, quantile, relative_errors
 

@@ -10,8 +10,8 @@ import serfevents
 from memberlist.testing import Cluster as Membership
 from raft.testing import Cluster as Consensus
 from serfevents.testing import Cluster as Events
-from shoal.visualise.film import Film, Record, Stage
-from shoal.visualise.watching import record_cluster
+from shoal.runtime.visualise.film import Film, Record, Stage
+from shoal.runtime.visualise.watching import record_cluster
 
 #: The minimum and maximum message latency in seconds. The latency is long so that messages in
 #: flight are visible in the replay.

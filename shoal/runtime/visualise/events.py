@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from serfevents import QueryReceived
-from shoal.visualise.director import Director
+from shoal.runtime.visualise.director import Director
 
 
 def event(director: Director) -> None:

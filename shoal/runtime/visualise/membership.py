@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from memberlist import MemberSuspected
-from shoal.visualise.director import Director
+from shoal.runtime.visualise.director import Director
 
 #: The `memberlist.Config` options that disable Lifeguard's three mechanisms: local health
 #: awareness, dynamic suspicion timeouts and the buddy system.

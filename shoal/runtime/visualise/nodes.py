@@ -21,9 +21,9 @@ import serfevents.testing.tracing
 from memberlist import Address, SendDatagram
 from raft import SendMessage
 from raft.testing.tracer import plain
-from shoal.member.member import Member
-from shoal.visualise.film import Record
-from shoal.visualise.records import write_record
+from shoal.runtime.member.member import Member
+from shoal.runtime.visualise.film import Record
+from shoal.runtime.visualise.records import write_record
 
 #: State machine outputs that are neither messages nor events.
 _EFFECTS = {

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from shoal.visualise.film import Film, Record, Stage
-from shoal.visualise.sentences import explain
+from shoal.runtime.visualise.film import Film, Record, Stage
+from shoal.runtime.visualise.sentences import explain
 
 #: The fields that the page's script reads from message records (`_OF_MESSAGES`) and from all other
 #: records (`_OF_OTHERS`).

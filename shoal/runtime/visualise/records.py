@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import IO, Any
 
-from shoal.visualise.film import Record
+from shoal.runtime.visualise.film import Record
 
 
 class RecordError(ValueError):

@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from attrs import frozen
 
-from shoal.visualise import consensus, coordinates, events, membership
-from shoal.visualise.director import Director
-from shoal.visualise.film import Film
+from shoal.runtime.visualise import consensus, coordinates, events, membership
+from shoal.runtime.visualise.director import Director
+from shoal.runtime.visualise.film import Film
 
 
 @frozen

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from shoal.visualise.film import Record
+from shoal.runtime.visualise.film import Record
 
 
 def explain(record: Record) -> str:

@@ -21,8 +21,8 @@ import raft.testing
 import raft.testing.tracing
 import serfevents.testing
 import serfevents.testing.tracing
-from shoal.visualise.film import Film, Record, Stage
-from shoal.visualise.page import page
+from shoal.runtime.visualise.film import Film, Record, Stage
+from shoal.runtime.visualise.page import page
 
 #: The number of seconds before a failure that the replay shows, and the maximum number of records
 #: in the replay.

@@ -24,8 +24,8 @@ from weakref import ref
 
 from attrs import define
 
-from shoal import platforms
-from shoal.storage import directory_lock
+from shoal.base import platforms
+from shoal.disk import directory_lock
 from shoal.testing.patches import sqlite
 from shoal.testing.patches.clocks import sleep
 from shoal.testing.patches.state import Change, Running, replacing

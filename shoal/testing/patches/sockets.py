@@ -19,7 +19,7 @@ from ipaddress import ip_address
 from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
-from shoal import platforms, timeouts
+from shoal.base import platforms, timeouts
 from shoal.drivers import exposure
 from shoal.drivers.tcp_transport import listener
 from shoal.testing.errors import refuse

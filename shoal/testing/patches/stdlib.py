@@ -27,10 +27,10 @@ from types import ModuleType
 from typing import Any, Final
 from unittest.mock import patch
 
-from shoal.engine import mailbox
-from shoal.engine.mailbox import Mailbox
-from shoal.net import listeners
-from shoal.node.server import limiter
+from shoal.base.engine import mailbox
+from shoal.base.engine.mailbox import Mailbox
+from shoal.base.net import listeners
+from shoal.runtime.node.server import limiter
 from shoal.testing.patches import (
     clocks,
     errors,

@@ -13,12 +13,12 @@ from typing import Any, Final
 import raft.testing.tracing
 from memberlist.testing.tracer import Record, Tracer
 from memberlist.testing.tracing import packet
+from shoal.runtime.visualise.film import Film, Stage
+from shoal.runtime.visualise.page import page
+from shoal.runtime.visualise.watching import RECORDS_MAX, last_seconds
 from shoal.testing.sim.process import outside
 from shoal.testing.sim.trace import ENDINGS, FAULT, Event, Kind
 from shoal.testing.sim.world import World
-from shoal.visualise.film import Film, Stage
-from shoal.visualise.page import page
-from shoal.visualise.watching import RECORDS_MAX, last_seconds
 
 #: The seconds that a replay shows before and after the failure.
 BEFORE: Final = 20.0

@@ -6,8 +6,8 @@ The simulated etcd is imported on first use, so that other simulations do not ne
 from __future__ import annotations
 
 from memberlist import Address
-from shoal.remote.etcd.dialer import Dialer
-from shoal.remote.etcd.transport import Channel
+from shoal.runtime.remote.etcd.dialer import Dialer
+from shoal.runtime.remote.etcd.transport import Channel
 from shoal.testing.sim.host import current
 from shoal.testing.sim.nodes import TIMEOUT_MAX
 

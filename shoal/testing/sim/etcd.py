@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
-from shoal.etcd_api import pb, translation
-from shoal.remote.etcd.transport import Metadata, RpcError
+from shoal.runtime.etcd_api import pb, translation
+from shoal.runtime.remote.etcd.transport import Metadata, RpcError
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.network import RETRANSMISSION
 from shoal.testing.sim.remote import ExternalStore
@@ -327,7 +327,7 @@ class _Watches(_Exchange):
 class SimulatedChannel:
     """A connection from a simulated host to an etcd member.
 
-    The class implements `shoal.remote.etcd.transport.Channel`.
+    The class implements `shoal.runtime.remote.etcd.transport.Channel`.
     """
 
     def __init__(self, cluster: EtcdCluster, host: Host, server: str) -> None:

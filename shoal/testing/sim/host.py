@@ -15,9 +15,9 @@ from typing import Any, Final, TypeVar, cast
 from raft import Persist, Stored
 from raft.discovery.bootstrap import BootstrapState
 from raft.testing import Disk
-from shoal import timeouts
-from shoal.engine.backend import CHOSEN
-from shoal.engine.calls import Pending
+from shoal.base import timeouts
+from shoal.base.engine.backend import CHOSEN
+from shoal.base.engine.calls import Pending
 from shoal.testing.errors import refuse
 from shoal.testing.sim.calls import Call, current_call
 from shoal.testing.sim.disk import Disk as Files
@@ -271,7 +271,7 @@ class Host:
         for part in (self.process.engine, self.process.application):
             self.world.loop.wake(part)
 
-    # --- the engine: see `shoal.engine.backend`
+    # --- the engine: see `shoal.base.engine.backend`
 
     @property
     def is_here(self) -> bool:

@@ -24,9 +24,9 @@ from threading import get_ident
 from types import BuiltinMethodType, MethodType
 from typing import Any, NoReturn, TypeVar
 
-from shoal.engine.backend import CHOSEN
-from shoal.engine.executor import Threads
-from shoal.engine.loop import BaseLoop
+from shoal.base.engine.backend import CHOSEN
+from shoal.base.engine.executor import Threads
+from shoal.base.engine.loop import BaseLoop
 from shoal.testing.errors import Stuck, is_operational, refuse
 from shoal.testing.sim.calls import record_origin
 from shoal.testing.sim.network import Network

@@ -22,34 +22,34 @@ from attrs import define, evolve
 import memberlist
 from memberlist import Address
 from raft import Persist, SendMessage, SnapshotInstalled
+from shoal.base.net.certificates import Certificates
+from shoal.base.net.sockets import tcp_listener
+from shoal.disk.log_directory import LogDirectory
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, Unreachable
-from shoal.member.core import MemberCore
-from shoal.member.log_messages import MemberLogger
-from shoal.member.platform import Driven
-from shoal.member.remote_member import RemoteMember
-from shoal.net.certificates import Certificates
-from shoal.net.sockets import tcp_listener
-from shoal.node.client.client import StoreClient
-from shoal.node.client.watch_failover import NO_HISTORY
-from shoal.node.cluster.machine import ServerOptions
-from shoal.node.objects.clean_stop import CleanStopFile
-from shoal.node.objects.instance import Instance
-from shoal.node.objects.replica import Task
-from shoal.node.objects.service import ObjectService
-from shoal.node.platform import NodePlatform
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.log_writer import LogWriter
-from shoal.node.server.server import StoreServer
-from shoal.node.state.replica import Replica
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done
-from shoal.storage.log_directory import LogDirectory
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.member.log_messages import MemberLogger
+from shoal.runtime.member.platform import Driven
+from shoal.runtime.member.remote_member import RemoteMember
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.watch_failover import NO_HISTORY
+from shoal.runtime.node.cluster.machine import ServerOptions
+from shoal.runtime.node.objects.clean_stop import CleanStopFile
+from shoal.runtime.node.objects.instance import Instance
+from shoal.runtime.node.objects.replica import Task
+from shoal.runtime.node.objects.service import ObjectService
+from shoal.runtime.node.platform import NodePlatform
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.server.log_writer import LogWriter
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done
 from shoal.testing.sim.host import Directory, Host, Writer, current
 from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
-    from shoal.node.server.bootstrap_file import BootstrapFile
+    from shoal.runtime.node.server.bootstrap_file import BootstrapFile
 
 _T = TypeVar("_T")
 

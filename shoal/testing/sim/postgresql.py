@@ -37,17 +37,17 @@ from kvstore.durations import Milliseconds
 from kvstore.keys import first_of
 from kvstore.refusals import NoSession, Refusal
 from kvstore.results import RenewOk, Result, SessionOk
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.mailbox import resolve
 from shoal.coordination.backend import Position, expect
 from shoal.coordination.errors import NoAnswer, WatchLost
-from shoal.engine.mailbox import resolve
 from shoal.errors import Unreachable
-from shoal.remote.base import RemoteStore
-from shoal.remote.postgresql import requests
-from shoal.remote.postgresql.factory import BackendFactory
-from shoal.remote.postgresql.link import Failure
-from shoal.remote.postgresql.sender import ATTEMPT_TIME, Sender
-from shoal.remote.postgresql.url import Login, PostgresqlUrl
+from shoal.runtime.remote.base import RemoteStore
+from shoal.runtime.remote.postgresql import requests
+from shoal.runtime.remote.postgresql.factory import BackendFactory
+from shoal.runtime.remote.postgresql.link import Failure
+from shoal.runtime.remote.postgresql.sender import ATTEMPT_TIME, Sender
+from shoal.runtime.remote.postgresql.url import Login, PostgresqlUrl
 from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.network import RETRANSMISSION
 from shoal.testing.sim.nodes import TIMEOUT_MAX

@@ -16,11 +16,11 @@ from abc import ABC, abstractmethod
 from typing import Any, Final, cast
 
 from memberlist import Address
+from shoal.base.net.addresses import format_address
 from shoal.errors import Unreachable
-from shoal.net.addresses import format_address
-from shoal.node.client.client import StoreClient
-from shoal.node.node import Node
-from shoal.remote.shoal import Listing, ShoalServers
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.node import Node
+from shoal.runtime.remote.shoal import Listing, ShoalServers
 from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.nodes import TIMEOUT_MAX, SimulatedRequests
 from shoal.testing.sim.trace import Kind

@@ -20,7 +20,7 @@ from time import process_time
 from types import FrameType
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
-from shoal.engine.backend import CHOSEN
+from shoal.base.engine.backend import CHOSEN
 from shoal.testing.errors import refuse
 from shoal.testing.sim.process import HERE, outside
 

@@ -13,12 +13,12 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
-from shoal.engine.backend import CHOSEN
-from shoal.member.platform import Platform
-from shoal.node.platform import NodePlatform
-from shoal.remote.etcd.dialer import Dialer
-from shoal.remote.postgresql.factory import BackendFactory
-from shoal.remote.shoal import ShoalServers
+from shoal.base.engine.backend import CHOSEN
+from shoal.runtime.member.platform import Platform
+from shoal.runtime.node.platform import NodePlatform
+from shoal.runtime.remote.etcd.dialer import Dialer
+from shoal.runtime.remote.postgresql.factory import BackendFactory
+from shoal.runtime.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
 from shoal.testing.sim.disk import Disk
 from shoal.testing.sim.file_times import FileTimes

@@ -11,7 +11,7 @@ import pytest
 
 import shoal.etcd
 import shoal.zookeeper
-from shoal.frontend.testing import RunningServer
+from shoal.runtime.servers.common.testing import RunningServer
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, end, find, started
 from tests.support.patroni import DEBIAN, USER, configuration, directory

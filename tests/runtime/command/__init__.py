@@ -1,1 +1,1 @@
-"""Tests of `shoal.command`."""
+"""Tests of `shoal.runtime.command`."""

@@ -7,8 +7,8 @@ import json
 import pytest
 
 from kvstore import Config, Configure, Create, Delete, Lock, Put, SessionOpen, Store
-from shoal.command.kv import backup
 from shoal.errors import Refused
+from shoal.runtime.command.kv import backup
 
 pytestmark = pytest.mark.real_time
 

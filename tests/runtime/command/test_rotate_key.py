@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 import shoal
-from shoal.command.main import main
+from shoal.runtime.command.main import main
 from tests.support.admin import cluster, is_ready
 from tests.support.nodes import node, play, where
 from tests.support.ports import free_place
@@ -21,7 +21,7 @@ BOTH = f"{OLD},{NEW}"
 
 @pytest.fixture(autouse=True)
 def _no_signal_handlers(monkeypatch):
-    monkeypatch.setattr("shoal.command.rotate_key.run", asyncio.run)
+    monkeypatch.setattr("shoal.runtime.command.rotate_key.run", asyncio.run)
 
 
 async def rotate(at, key=BOTH):
@@ -81,7 +81,7 @@ def test_a_rotation_with_restarts_causes_no_client_error(tmp_path, capsys):
 
 
 def test_a_client_finds_the_new_key_without_the_member_list(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.remote.shoal.AGAIN", 1000.0)
+    monkeypatch.setattr("shoal.runtime.remote.shoal.AGAIN", 1000.0)
 
     async def story():
         async with node("n1", tmp_path, key=OLD) as server:
@@ -197,7 +197,7 @@ def test_join_tries_every_key():
 @pytest.mark.parametrize("form", ["{}, {}", "shoal://{},{}/"])
 def test_every_command_accepts_several_addresses(form, tmp_path, monkeypatch):
     for module in ("kv.actions", "store.connection"):
-        monkeypatch.setattr(f"shoal.command.{module}.run", asyncio.run)
+        monkeypatch.setattr(f"shoal.runtime.command.{module}.run", asyncio.run)
     rotation = "rotate-key --bind 127.0.0.1:0"
 
     async def story():

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from shoal.consul.state.calls import Call, encode_call, name_of
-from shoal.consul.state.reader import Found
-from shoal.consul.state.replica import CALL, ConsulReplica, read_answer
+from shoal.runtime.servers.consul.state.calls import Call, encode_call, name_of
+from shoal.runtime.servers.consul.state.reader import Found
+from shoal.runtime.servers.consul.state.replica import CALL, ConsulReplica, read_answer
 
 
 class State:

@@ -17,7 +17,7 @@ from typing import Any
 
 from aiohttp.web import Server
 
-from shoal.consul.command.main import run
+from shoal.runtime.servers.consul.command.main import run
 
 
 class Network:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.command.client import Client, Target
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.command.client import Client, Target
 from tests.support.consul.shell import Shell
 
 pytestmark = pytest.mark.real_time

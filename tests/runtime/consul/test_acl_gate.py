@@ -9,15 +9,15 @@ import attrs
 import pytest
 
 from raft.sessions import ClientSession
-from shoal.consul.agent.serving import ServingAgent
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import keys, rights, servers, tokens
-from shoal.consul.state.acl_gate import NOT_IN_EFFECT, AclGate
-from shoal.consul.state.calls import Call, encode_call, name_of
-from shoal.consul.state.replica import CALL
 from shoal.consul.testing import server
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Retry
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Retry
+from shoal.runtime.servers.consul.agent.serving import ServingAgent
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import keys, rights, servers, tokens
+from shoal.runtime.servers.consul.state.acl_gate import NOT_IN_EFFECT, AclGate
+from shoal.runtime.servers.consul.state.calls import Call, encode_call, name_of
+from shoal.runtime.servers.consul.state.replica import CALL
 from tests.runtime.consul.replica import State
 
 pytestmark = pytest.mark.real_time

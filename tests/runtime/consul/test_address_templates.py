@@ -4,7 +4,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from shoal.consul.agent.addresses import Place, expand
+from shoal.runtime.servers.consul.agent.addresses import Place, expand
 
 HOSTS = ("127.0.0.1", "10.0.0.5", "100.64.0.1", "8.8.8.8")
 

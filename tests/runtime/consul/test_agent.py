@@ -21,24 +21,24 @@ import pytest
 
 import shoal
 from serfevents import UserEventReceived
-from shoal.consul.agent import (
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.agent import (
     coordinate_update,
     journal,
     leading,
     state_client,
     sync,
 )
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.debug import debug_config
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.events import decode_event
-from shoal.consul.agent.serving import ServingAgent
-from shoal.consul.agent.settings import Settings
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.definitions import read_service
-from shoal.consul.state import catalog, coordinates, health, keys, snapshots, tokens
-from shoal.consul.web.request import Reading, Request
-from shoal.parsing.durations import SECOND
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.debug import debug_config
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.events import decode_event
+from shoal.runtime.servers.consul.agent.serving import ServingAgent
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.definitions import read_service
+from shoal.runtime.servers.consul.state import catalog, coordinates, health, keys, snapshots, tokens
+from shoal.runtime.servers.consul.web.request import Reading, Request
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -429,7 +429,7 @@ def test_new_check_output_with_an_unchanged_status_is_deferred(tmp_path: Path) -
 def test_failed_work_is_reported_and_restarted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("shoal.consul.agent.agent.PAUSE", 0.01)
+    monkeypatch.setattr("shoal.runtime.servers.consul.agent.agent.PAUSE", 0.01)
 
     async def then(agent: ServingAgent) -> None:
         update, failures = agent.sync.update, [ZeroDivisionError("a mistake of ours")]

@@ -15,7 +15,7 @@ import dns.rcode
 import pytest
 
 from shoal.consul.testing import Server, server
-from shoal.consul.web import request
+from shoal.runtime.servers.consul.web import request
 from tests.support.consul.client import NODE, TIMEOUT, Client
 
 pytestmark = pytest.mark.real_time

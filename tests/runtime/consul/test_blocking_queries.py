@@ -8,11 +8,11 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from shoal.consul.state import catalog, coordinates, health, keys, overview
-from shoal.consul.state.calls import Call, name_of
-from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import server
-from shoal.node.server import inbound
+from shoal.runtime.node.server import inbound
+from shoal.runtime.servers.consul.state import catalog, coordinates, health, keys, overview
+from shoal.runtime.servers.consul.state.calls import Call, name_of
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
 from tests.runtime.consul.replica import State
 from tests.support.consul.datacenters import ask
 from tests.support.consul.registration import register

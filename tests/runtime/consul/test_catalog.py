@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import catalog, health, keys, members, sessions
-from shoal.parsing.durations import SECOND
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import catalog, health, keys, members, sessions
 from tests.runtime.consul.replica import State
 from tests.support.consul.registration import register
 from tests.support.consul.state import put

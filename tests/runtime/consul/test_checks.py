@@ -18,13 +18,13 @@ from typing import Any, cast
 import grpc as real_grpc
 import pytest
 
-from shoal.consul.agent.local import LocalState
-from shoal.consul.agent.persistence import PersistedState
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.checks import docker, grpc, http, runner, script, tcp
-from shoal.consul.checks.runner import Checks
-from shoal.consul.rules.checks import Result, Streak, Tail, aliased
-from shoal.parsing.durations import SECOND
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.agent.persistence import PersistedState
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.checks import docker, grpc, http, runner, script, tcp
+from shoal.runtime.servers.consul.checks.runner import Checks
+from shoal.runtime.servers.consul.rules.checks import Result, Streak, Tail, aliased
 
 pytestmark = pytest.mark.real_time
 

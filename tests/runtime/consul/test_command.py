@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.command import lock
-from shoal.consul.command.client import Client, RequestError, Target
-from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.command import lock
+from shoal.runtime.servers.consul.command.client import Client, RequestError, Target
+from shoal.runtime.servers.consul.command.main import run
 from tests.manual import page
 from tests.runtime.consul.recorded import RECORDS
 from tests.support.consul.shell import Shell

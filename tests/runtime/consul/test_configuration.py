@@ -9,10 +9,10 @@ from urllib.request import urlopen
 
 import pytest
 
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.settings import Settings
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.settings import Settings
 from tests.runtime.consul import documented
 
 pytestmark = pytest.mark.real_time

@@ -13,9 +13,9 @@ import pytest
 
 from kvstore.entry import Record as Row
 from kvstore.store import Store
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.agent.sync import Sync
-from shoal.consul.state import (
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.agent.sync import Sync
+from shoal.runtime.servers.consul.state import (
     catalog,
     health,
     overview,
@@ -25,10 +25,10 @@ from shoal.consul.state import (
     rights,
     sessions,
 )
-from shoal.consul.state.access import Level
-from shoal.consul.state.reader import Reader
-from shoal.consul.state.reader import Row as ReaderRow
-from shoal.consul.state.tree import Record, decode
+from shoal.runtime.servers.consul.state.access import Level
+from shoal.runtime.servers.consul.state.reader import Reader
+from shoal.runtime.servers.consul.state.reader import Row as ReaderRow
+from shoal.runtime.servers.consul.state.tree import Record, decode
 from tests.runtime.consul.replica import State
 from tests.support.consul.catalog import Catalog, described_query, described_session
 from tests.support.consul.registration import register
@@ -171,7 +171,7 @@ def test_successive_lookups_read_each_record_only_a_few_times(
 
     monkeypatch.setattr(Store, "records", counted)
     for module in ("reader", "lookups"):
-        monkeypatch.setattr(f"shoal.consul.state.{module}.decode", decoded)
+        monkeypatch.setattr(f"shoal.runtime.servers.consul.state.{module}.decode", decoded)
     costs = []
     for size in (10, 100):
         read = 0

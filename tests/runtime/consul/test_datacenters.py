@@ -16,7 +16,7 @@ import msgpack
 import pytest
 
 from shoal.consul.testing import Server, server
-from shoal.node.wire.responses import Answer, Refused
+from shoal.runtime.node.wire.responses import Answer, Refused
 from tests.runtime.consul.recorded import RECORDS
 from tests.support.consul.datacenters import ask
 

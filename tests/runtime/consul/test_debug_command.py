@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.consul.command import debug
-from shoal.consul.command.main import run
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.command import debug
+from shoal.runtime.servers.consul.command.main import run
 
 pytestmark = pytest.mark.real_time
 

@@ -19,10 +19,11 @@ import dns.rcode
 import dns.rdatatype
 import pytest
 
-from shoal.consul.dns import recursion
-from shoal.consul.dns import server as dns_server
-from shoal.consul.dns.messages import read_question, refuse, write_answer
-from shoal.consul.rules.dns_answers import (
+from shoal.consul.testing import server
+from shoal.runtime.servers.consul.dns import recursion
+from shoal.runtime.servers.consul.dns import server as dns_server
+from shoal.runtime.servers.consul.dns.messages import read_question, refuse, write_answer
+from shoal.runtime.servers.consul.rules.dns_answers import (
     Answer,
     Record,
     address_answer,
@@ -30,11 +31,10 @@ from shoal.consul.rules.dns_answers import (
     node_answer,
     service_answer,
 )
-from shoal.consul.rules.dns_config import DnsConfig, read_dns_config
-from shoal.consul.rules.dns_names import Kind, Target, read_name
-from shoal.consul.state import health
-from shoal.consul.state.calls import READS
-from shoal.consul.testing import server
+from shoal.runtime.servers.consul.rules.dns_config import DnsConfig, read_dns_config
+from shoal.runtime.servers.consul.rules.dns_names import Kind, Target, read_name
+from shoal.runtime.servers.consul.state import health
+from shoal.runtime.servers.consul.state.calls import READS
 from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.testing import running
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
 from tests.runtime.consul.recorded import RECORDS, recording
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

@@ -13,15 +13,15 @@ import pytest
 from kvstore import Get, Put
 from kvstore.codec.codec import encode_command
 from raft.sessions import Command, encode_request
-from shoal.consul.agent.encryption import AgentCertificates, agent_certificates
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.settings import Settings
-from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-from shoal.node.client.connection import ClientConnection
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello
-from shoal.node.wire.responses import Answer, Done, Refused
-from shoal.node.wire.watch_messages import Cursor, encode_wait, encode_watch
+from shoal.runtime.node.client.connection import ClientConnection
+from shoal.runtime.node.wire.messages import Hello, RequestKind, encode_hello
+from shoal.runtime.node.wire.responses import Answer, Done, Refused
+from shoal.runtime.node.wire.watch_messages import Cursor, encode_wait, encode_watch
+from shoal.runtime.servers.consul.agent.encryption import AgentCertificates, agent_certificates
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.command.main import run
 from tests.interop.programs.running import ask
 from tests.support.handshake import shake_hands
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.consul.rules.filters import FLAG, TEXT, FilterError, select
+from shoal.runtime.servers.consul.rules.filters import FLAG, TEXT, FilterError, select
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import logging
 
 import pytest
 
-from shoal.consul.agent.journal import Formatter
-from shoal.consul.command.columns import columns
+from shoal.runtime.servers.consul.agent.journal import Formatter
+from shoal.runtime.servers.consul.command.columns import columns
 
 FORGED = "n1\n2026-12-24T00:00:00.000Z [ERROR] agent: forged\x1b[31m\u2028\x85"
 ESCAPED = r"n1\n2026-12-24T00:00:00.000Z [ERROR] agent: forged\x1b[31m\u2028\x85"

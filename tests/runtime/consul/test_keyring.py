@@ -13,10 +13,10 @@ from typing import Any
 import msgpack
 import pytest
 
-from shoal.consul.command.agent import introduce
-from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
-from shoal.node.wire.responses import Answer, Refused
+from shoal.runtime.node.wire.responses import Answer, Refused
+from shoal.runtime.servers.consul.command.agent import introduce
+from shoal.runtime.servers.consul.command.main import run
 from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time

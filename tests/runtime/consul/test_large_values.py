@@ -10,8 +10,8 @@ from uuid import uuid4
 import pytest
 
 from shoal.consul import testing
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import keys, policies, tokens
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import keys, policies, tokens
 from tests.interop.programs.running import ask
 from tests.runtime.consul.replica import State
 from tests.support.consul.settings import settings

@@ -10,12 +10,12 @@ from urllib.request import Request, urlopen
 import attrs
 import pytest
 
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.command import agent
-from shoal.consul.command.main import run
 from shoal.consul.testing import server
-from shoal.consul.web.certificates import https_context
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.command import agent
+from shoal.runtime.servers.consul.command.main import run
+from shoal.runtime.servers.consul.web.certificates import https_context
 
 pytestmark = pytest.mark.real_time
 

@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.log_file import LogFile
-from shoal.consul.command.main import run
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.log_file import LogFile
+from shoal.runtime.servers.consul.command.main import run
 
 
 def log(*flags, lines=3, age=0.0):

@@ -17,12 +17,12 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from shoal.consul.command.main import run
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins.bindings import fill
-from shoal.consul.logins.jwt import identity_of, read_settings, verify
-from shoal.consul.state import auth_methods, tokens
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.command.main import run
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins.bindings import fill
+from shoal.runtime.servers.consul.logins.jwt import identity_of, read_settings, verify
+from shoal.runtime.servers.consul.state import auth_methods, tokens
 from tests.interop.programs.running import ask as send
 from tests.runtime.consul.replica import State
 from tests.support.consul.settings import settings

@@ -8,9 +8,16 @@ import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put, Tick
-from shoal.consul.state import catalog, mirroring, policies, queries, sessions, snapshots
-from shoal.consul.state.lookups import Lookups
-from shoal.consul.state.tree import Record, path
+from shoal.runtime.servers.consul.state import (
+    catalog,
+    mirroring,
+    policies,
+    queries,
+    sessions,
+    snapshots,
+)
+from shoal.runtime.servers.consul.state.lookups import Lookups
+from shoal.runtime.servers.consul.state.tree import Record, path
 from tests.runtime.consul.replica import State
 from tests.support.consul.catalog import described_query, described_session
 from tests.support.consul.registration import register

@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from shoal.consul.testing import server
-from shoal.consul.web.routes import ROUTES, find
+from shoal.runtime.servers.consul.web.routes import ROUTES, find
 from tests.interop.agents import until
 from tests.runtime.consul.matrix import MASTER, Consul, told
 from tests.support.consul.upstream import Original, without_consul

@@ -12,8 +12,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from shoal.consul import testing
-from shoal.consul.agent import telemetry
-from shoal.consul.state.calls import READS, WRITES
+from shoal.runtime.servers.consul.agent import telemetry
+from shoal.runtime.servers.consul.state.calls import READS, WRITES
 from tests.support.metrics import read
 
 pytestmark = pytest.mark.real_time

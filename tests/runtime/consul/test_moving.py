@@ -12,12 +12,12 @@ from urllib.request import urlopen
 import msgpack
 import pytest
 
-from shoal.consul.agent import data_import
-from shoal.consul.agent.local import LocalState
-from shoal.consul.command.main import run
-from shoal.consul.rules.archives import pack, unpack
-from shoal.consul.rules.original_snapshots import read_records
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.agent import data_import
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.command.main import run
+from shoal.runtime.servers.consul.rules.archives import pack, unpack
+from shoal.runtime.servers.consul.rules.original_snapshots import read_records
 from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.consul.command.client import Client, RequestError, Target
+from shoal.runtime.servers.consul.command.client import Client, RequestError, Target
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time

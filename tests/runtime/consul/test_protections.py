@@ -24,16 +24,16 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from shoal.consul.agent.access import AccessCache
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.local import LocalState
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.checks import grpc
-from shoal.consul.command.client import Client, RequestError, Target
-from shoal.consul.command.line import Command, Line
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.access import EVERYTHING
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.agent.access import AccessCache
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.checks import grpc
+from shoal.runtime.servers.consul.command.client import Client, RequestError, Target
+from shoal.runtime.servers.consul.command.line import Command, Line
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.access import EVERYTHING
 
 pytestmark = pytest.mark.real_time
 

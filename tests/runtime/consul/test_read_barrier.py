@@ -8,8 +8,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from raft import Raft
-from shoal.consul.agent import read_barrier
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.agent import read_barrier
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]

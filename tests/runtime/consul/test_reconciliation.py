@@ -6,13 +6,13 @@ from contextlib import asynccontextmanager
 import pytest
 
 from memberlist.wire.codec import encode_alive, encode_dead
-from shoal.consul.agent import gossip, leading, options
-from shoal.consul.agent.gossip import CatalogKeeper
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.state_client import NO_LEADER
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import catalog, health, members, sessions
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.agent import gossip, leading, options
+from shoal.runtime.servers.consul.agent.gossip import CatalogKeeper
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.state_client import NO_LEADER
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import catalog, health, members, sessions
 from tests.runtime.consul.replica import State
 from tests.support.consul.datacenters import ask
 from tests.support.consul.registration import register

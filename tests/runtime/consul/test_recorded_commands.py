@@ -110,7 +110,7 @@ def test_commands_print_the_output_recorded_from_consul(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # They were recorded before any agent had reported its coordinate.
-    monkeypatch.setattr("shoal.consul.agent.coordinate_update.PAUSE", 3600.0)
+    monkeypatch.setattr("shoal.runtime.servers.consul.agent.coordinate_update.PAUSE", 3600.0)
     for name, text in FILES.items():
         (tmp_path / name).write_text(text)
     recorded = re.findall(

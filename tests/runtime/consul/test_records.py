@@ -10,8 +10,10 @@ import pytest
 from kvstore.entry import KEY, VALUE
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.store import Store
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import (
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import (
     acl_precheck,
     calls,
     catalog,
@@ -26,13 +28,11 @@ from shoal.consul.state import (
     tokens,
     transactions,
 )
-from shoal.consul.state.calls import Call, name_of
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.replica import CALL, read_answer
-from shoal.consul.state.tree import path
-from shoal.node.wire.responses import Done
-from shoal.parsing.durations import SECOND
+from shoal.runtime.servers.consul.state.calls import Call, name_of
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.replica import CALL, read_answer
+from shoal.runtime.servers.consul.state.tree import path
 from tests.runtime.consul.replica import State
 from tests.support.consul.settings import SERVERS, settings
 

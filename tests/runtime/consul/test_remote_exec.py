@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.agent.remote_exec import RemoteExec
-from shoal.consul.command import exec as exec_command
+from shoal.runtime.servers.consul.agent.remote_exec import RemoteExec
+from shoal.runtime.servers.consul.command import exec as exec_command
 
 pytestmark = pytest.mark.real_time
 

@@ -9,18 +9,18 @@ from random import Random
 
 import pytest
 
-from shoal.consul import cache
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import health, keys
-from shoal.consul.state.calls import READS, Call, encode_call
-from shoal.consul.state.reader import Found
-from shoal.consul.state.replica import CALL, read_answer, split_found
 from shoal.consul.testing import server
-from shoal.consul.web import server as http_server
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import LONG, write_json
-from shoal.consul.web.response_cache import ResponseCache
+from shoal.runtime.servers.consul import cache
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import health, keys
+from shoal.runtime.servers.consul.state.calls import READS, Call, encode_call
+from shoal.runtime.servers.consul.state.reader import Found
+from shoal.runtime.servers.consul.state.replica import CALL, read_answer, split_found
+from shoal.runtime.servers.consul.web import server as http_server
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import LONG, write_json
+from shoal.runtime.servers.consul.web.response_cache import ResponseCache
 from tests.runtime.consul.replica import State
 from tests.support.consul.registration import register
 

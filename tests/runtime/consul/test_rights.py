@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.agent import state_client
-from shoal.consul.agent.agent import Agent
 from shoal.consul.testing import Server, server
-from shoal.consul.web.request import Request as Asked
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import ROUTES
+from shoal.runtime.servers.consul.agent import state_client
+from shoal.runtime.servers.consul.agent.agent import Agent
+from shoal.runtime.servers.consul.web.request import Request as Asked
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import ROUTES
 from shoal.sync import Member
 from tests.support.consul.tokens import MASTER, Ask, asker, token
 
@@ -280,7 +280,7 @@ def test_the_log_stream_stops_when_its_token_is_deleted(consul: Server, ask: Ask
     reading.request("GET", "/v1/agent/monitor", headers={"X-Consul-Token": secret})
     log = reading.getresponse()
     assert log.headers["Content-Type"] == "text/plain; charset=utf-8"
-    logger = logging.getLogger("shoal.consul.test")
+    logger = logging.getLogger("shoal.runtime.servers.consul.test")
     while not select.select([reading.sock], [], [], 0.05)[0]:
         logger.warning("public")
     assert b"public" in log.readline()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.consul.command.rtt import _of_servers
+from shoal.runtime.servers.consul.command.rtt import _of_servers
 
 
 @pytest.mark.parametrize("suffix", ["", ".dc1"])

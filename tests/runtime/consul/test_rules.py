@@ -7,10 +7,10 @@ from uuid import uuid4
 
 import pytest
 
-from shoal.consul.rules.policies import BadRules, read_rules, translate
-from shoal.consul.state import policies, tokens
-from shoal.consul.state.access import READ
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.rules.policies import BadRules, read_rules, translate
+from shoal.runtime.servers.consul.state import policies, tokens
+from shoal.runtime.servers.consul.state.access import READ
 from tests.runtime.consul.replica import State
 from tests.support.consul.settings import settings
 from tests.support.consul.tokens import MASTER, Ask, asker

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.consul.rules import records, shapes
+from shoal.runtime.servers.consul.rules import records, shapes
 
 
 def test_integer_fields_have_the_ranges_of_their_go_types() -> None:

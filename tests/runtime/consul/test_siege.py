@@ -17,7 +17,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from memberlist.wire.codec import encode_ping
-from shoal.node.wire.messages import Hello, encode_hello
+from shoal.runtime.node.wire.messages import Hello, encode_hello
 from tests.benchmarks.processor_time import used
 from tests.runtime.consul.processes import TIMEOUT, Solo, ask
 

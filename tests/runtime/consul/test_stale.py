@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.state import catalog
-from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import Server, server
-from shoal.consul.web.request import Reading
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.state import catalog
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.consul.web.request import Reading
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
@@ -92,7 +92,7 @@ def test_a_server_that_tells_no_age_serves_only_unbounded_stale_reads(
     async def answer(data: bytes, **_: Any) -> Any:
         return replica.query(data).result
 
-    monkeypatch.setattr("shoal.consul.state.replica.STALE", b"unknown in 1.7")
+    monkeypatch.setattr("shoal.runtime.servers.consul.state.replica.STALE", b"unknown in 1.7")
     replica = ConsulReplica()
     replica.lease_index = lambda: lease
     place: Any = SimpleNamespace(requests=SimpleNamespace(read=answer), replica_here=None)

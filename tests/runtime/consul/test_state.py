@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import keys, transactions
-from shoal.node.state.replica import ANSWER_BYTES_MAX
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import keys, transactions
 from tests.runtime.consul.replica import State
 from tests.support.consul.state import put
 

@@ -63,7 +63,7 @@ def test_version_1_keeps_its_results_and_the_upgrade_detaches_its_queries(monkey
     with server() as current:
         newer = call(current, "GET", "snapshot")[0]
         support_up_to(1, monkeypatch)
-        monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
+        monkeypatch.setattr("shoal.runtime.node.embedded.ACTIVATION_TIMEOUT", 0)
         with server() as old:
             session = unbind_a_query(old)
             snapshot = call(old, "GET", "snapshot")[0]

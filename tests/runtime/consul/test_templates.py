@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.command.client import Client, Reply, Target
-from shoal.consul.command.main import run
-from shoal.consul.templates.lookups import Lookup, Service, request_for
-from shoal.consul.templates.rendering import Template, TemplateFault
-from shoal.consul.templates.running import Job, Runner, read_job
 from shoal.consul.testing import Server, server
+from shoal.runtime.servers.consul.command.client import Client, Reply, Target
+from shoal.runtime.servers.consul.command.main import run
+from shoal.runtime.servers.consul.templates.lookups import Lookup, Service, request_for
+from shoal.runtime.servers.consul.templates.rendering import Template, TemplateFault
+from shoal.runtime.servers.consul.templates.running import Job, Runner, read_job
 
 pytestmark = pytest.mark.real_time
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from shoal.consul.command.client import Client, RequestError, Target
-from shoal.consul.command.main import run
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.command.client import Client, RequestError, Target
+from shoal.runtime.servers.consul.command.main import run
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from shoal.consul.rules.translation import translated
+from shoal.runtime.servers.consul.rules.translation import translated
 
 
 @pytest.mark.parametrize("name", ["TaggedAddresses", "ServiceTaggedAddresses"])

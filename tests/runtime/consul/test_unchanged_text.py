@@ -9,10 +9,10 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from shoal.consul.checks import http
-from shoal.consul.command.main import run
-from shoal.consul.templates.running import _load
 from shoal.consul.testing import server
+from shoal.runtime.servers.consul.checks import http
+from shoal.runtime.servers.consul.command.main import run
+from shoal.runtime.servers.consul.templates.running import _load
 
 pytestmark = pytest.mark.real_time
 

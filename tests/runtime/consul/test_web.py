@@ -24,12 +24,12 @@ from urllib.request import Request, urlopen
 import pytest
 
 from kvstore.entry import Record as Row
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import keys, transactions
 from shoal.consul.testing import Server, server
-from shoal.consul.web import bodies, connections
-from shoal.consul.web.response import LONG, compressed, json_pieces, write_json
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import keys, transactions
+from shoal.runtime.servers.consul.web import bodies, connections
+from shoal.runtime.servers.consul.web.response import LONG, compressed, json_pieces, write_json
 
 pytestmark = pytest.mark.real_time
 

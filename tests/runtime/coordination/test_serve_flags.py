@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.command import serve
+from shoal.runtime.command import serve
 
 pytestmark = pytest.mark.real_time
 

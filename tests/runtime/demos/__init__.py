@@ -1,1 +1,1 @@
-"""Tests of `shoal.demos`."""
+"""Tests of `shoal.runtime.command.demos`."""

@@ -1,1 +1,1 @@
-"""Tests of `shoal.engine`."""
+"""Tests of `shoal.base.engine`."""

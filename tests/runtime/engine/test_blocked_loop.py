@@ -12,7 +12,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine.backend import CHOSEN
+from shoal.base.engine.backend import CHOSEN
 from tests.support.members import member
 from tests.support.nodes import LIMITS, QUICK, node
 from tests.support.same_loop import SameLoop

@@ -19,10 +19,10 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine import backend
-from shoal.engine.backend import CHOSEN
-from shoal.engine.deadlines import DeadlineClock
-from shoal.engine.thread import ThreadEngine
+from shoal.base.engine import backend
+from shoal.base.engine.backend import CHOSEN
+from shoal.base.engine.deadlines import DeadlineClock
+from shoal.base.engine.thread import ThreadEngine
 from tests.support.members import member, names, where
 from tests.support.same_loop import SameLoop
 

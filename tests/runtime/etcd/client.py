@@ -6,7 +6,7 @@ from typing import Any
 
 import grpc
 
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 
 _CLASSES = {"Compact": "Compaction", "Observe": "Leader"}
 _AUTH = ("Authenticate", "AuthEnable", "AuthDisable", "AuthStatus")

@@ -5,7 +5,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from shoal.etcd.cluster_token import NAME
+from shoal.runtime.servers.etcd.cluster_token import NAME
 from tests.runtime.etcd.processes import Cluster
 from tests.support.waiting import wait_until
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from shoal.etcd.configuration.retention import read_retention
-from shoal.etcd.services.compaction import compact_always
+from shoal.runtime.servers.etcd.configuration.retention import read_retention
+from shoal.runtime.servers.etcd.services.compaction import compact_always
 
 
 @pytest.mark.parametrize(

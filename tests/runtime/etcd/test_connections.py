@@ -9,9 +9,9 @@ from h2 import events
 from h2.settings import SettingCodes
 
 import shoal.etcd
-from shoal.etcd.services.backend import VERSION
-from shoal.frontend.server import bind
-from shoal.net.sockets import unix_listener
+from shoal.base.net.sockets import unix_listener
+from shoal.runtime.servers.common.server import bind
+from shoal.runtime.servers.etcd.services.backend import VERSION
 from tests.runtime.etcd.client import Client
 from tests.support.etcd.gateway import get, post
 from tests.support.ports import free_port

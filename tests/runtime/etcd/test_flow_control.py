@@ -8,10 +8,10 @@ import h2.connection
 import pytest
 
 import shoal.etcd
-from shoal.etcd.http2.connection import STREAM_WINDOW, Connection
-from shoal.etcd.http2.frames import PREFACE
-from shoal.etcd.messages import pb
-from shoal.etcd.web.calls import Calls, Exchange, Method, Telemetry
+from shoal.runtime.servers.etcd.http2.connection import STREAM_WINDOW, Connection
+from shoal.runtime.servers.etcd.http2.frames import PREFACE
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.web.calls import Calls, Exchange, Method, Telemetry
 from tests.runtime.etcd.client import Client
 
 pytestmark = pytest.mark.real_time

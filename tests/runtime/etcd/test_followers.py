@@ -8,7 +8,7 @@ from urllib.request import urlopen
 import grpc
 import pytest
 
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.runtime.etcd.client import Client
 from tests.runtime.etcd.processes import Cluster
 from tests.support.waiting import wait_until

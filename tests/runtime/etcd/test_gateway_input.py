@@ -8,8 +8,8 @@ import pytest
 
 import shoal.etcd
 from kvstore.dialects.etcd.messages import EtcdError
-from shoal.etcd.messages import pb
-from shoal.etcd.web.json_requests import parse, split_objects
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.web.json_requests import parse, split_objects
 
 pytestmark = pytest.mark.real_time
 

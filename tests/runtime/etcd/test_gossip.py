@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import shoal
-from shoal.etcd.serving import Server
-from shoal.etcd.settings import Settings, make_settings
+from shoal.runtime.servers.etcd.serving import Server
+from shoal.runtime.servers.etcd.settings import Settings, make_settings
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
 

@@ -13,8 +13,8 @@ from h2.settings import SettingCodes
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.etcd.http2.connection import Connection
-from shoal.etcd.http2.frames import (
+from shoal.runtime.servers.etcd.http2.connection import Connection
+from shoal.runtime.servers.etcd.http2.frames import (
     HEADERS,
     PING,
     PREFACE,
@@ -24,8 +24,13 @@ from shoal.etcd.http2.frames import (
     frame,
     number_frame,
 )
-from shoal.etcd.http2.headers import Header, HeaderReader, HeadersMalformed, write_headers
-from shoal.etcd.http2.sending import Stream
+from shoal.runtime.servers.etcd.http2.headers import (
+    Header,
+    HeaderReader,
+    HeadersMalformed,
+    write_headers,
+)
+from shoal.runtime.servers.etcd.http2.sending import Stream
 
 HEAD = write_headers([(b":status", b"200")])
 TRAILER = write_headers([(b"grpc-status", b"0")])

@@ -5,10 +5,10 @@ import pytest
 from raft.sessions import RETAINED_BYTES_MAX, ClientSession, Register
 from raft.sessions import encode_request as encode_session_request
 from raft.statemachine.replicated.state import request_entry
-from shoal.etcd.messages import pb
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import encode_request
-from shoal.node.wire.responses import Oversized
+from shoal.runtime.node.wire.responses import Oversized
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import encode_request
 
 
 @pytest.mark.slow

@@ -11,9 +11,9 @@ import pytest
 
 import shoal.etcd
 from kvstore.dialects.etcd import Etcd
-from shoal.etcd.messages import pb
-from shoal.etcd.services import large_reads
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services import large_reads
 from tests.runtime.etcd.client import Client
 from tests.support.in_process import in_process
 
@@ -90,7 +90,7 @@ def test_a_read_in_slices_responds_like_any_other(monkeypatch):
 
         monkeypatch.setattr(large_reads, "KEYS_MAX", 10)
         monkeypatch.setattr(large_reads, "PAGE", 7)
-        monkeypatch.setattr("shoal.net.turns.TURN", 0)
+        monkeypatch.setattr("shoal.runtime.net.turns.TURN", 0)
         monkeypatch.setattr(large_reads, "asyncio", type("Asyncio", (), {"sleep": sleep}))
 
         assert read_all() == expected

@@ -9,8 +9,8 @@ import pytest
 
 import shoal.etcd
 from kvstore.dialects.etcd.messages import EtcdError
-from shoal.etcd.state.replica import CHANGES, EtcdReplica
-from shoal.etcd.state.requests import decode_answer, encode_request
+from shoal.runtime.servers.etcd.state.replica import CHANGES, EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import decode_answer, encode_request
 from tests.runtime.etcd.client import Client
 
 pytestmark = pytest.mark.real_time

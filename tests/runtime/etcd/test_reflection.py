@@ -11,7 +11,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 
 import shoal.etcd
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.runtime.etcd.client import Client
 
 pytestmark = pytest.mark.real_time

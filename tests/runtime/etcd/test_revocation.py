@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.ec import ECDSA
 
 from shoal.errors import CannotStart
-from shoal.etcd.web import revocation
-from shoal.etcd.web.tls import tls_context
+from shoal.runtime.servers.etcd.web import revocation
+from shoal.runtime.servers.etcd.web.tls import tls_context
 from tests.support.certificates import PEM, Authority, handshake
 
 BOM = codecs.BOM_UTF8

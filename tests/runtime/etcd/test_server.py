@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 import shoal.etcd
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.runtime.etcd.client import Client
 
 pytestmark = pytest.mark.real_time

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from shoal.etcd.configuration.flags import (
+from shoal.runtime.servers.etcd.configuration.flags import (
     ConfigurationError,
     read_settings,
     unknown_variables,
 )
-from shoal.etcd.serving import _announced, own_place, second_port
-from shoal.etcd.settings import Settings, make_settings, read_urls
+from shoal.runtime.servers.etcd.serving import _announced, own_place, second_port
+from shoal.runtime.servers.etcd.settings import Settings, make_settings, read_urls
 
 pytestmark = pytest.mark.real_time
 

@@ -7,10 +7,10 @@ import subprocess
 import attrs
 import pytest
 
-from shoal.etcd.command import run_command
-from shoal.etcd.configuration.flags import ConfigurationError, read_settings
-from shoal.etcd.configuration.table import SETTINGS, Support, rows
-from shoal.etcd.settings import make_settings
+from shoal.runtime.servers.etcd.command import run_command
+from shoal.runtime.servers.etcd.configuration.flags import ConfigurationError, read_settings
+from shoal.runtime.servers.etcd.configuration.table import SETTINGS, Support, rows
+from shoal.runtime.servers.etcd.settings import make_settings
 
 pytestmark = pytest.mark.real_time
 

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.etcd.messages import pb
-from shoal.etcd.state import shortcuts
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import decode_answer, encode_request
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state import shortcuts
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import decode_answer, encode_request
 
 KEYS = st.sampled_from([b"", b"a", b"a\0", b"b", b"\x01\xff"])
 NUMBERS = st.sampled_from([0, 0, 0, 1, 2, 3, 5, 2**40, -1])

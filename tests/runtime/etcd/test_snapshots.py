@@ -24,16 +24,16 @@ from kvstore.dialects.etcd.messages import (
     TxnRequest,
 )
 from shoal.errors import CannotStart
-from shoal.etcd.command import run_command
-from shoal.etcd.snapshots import restoring
-from shoal.etcd.snapshots.bolt_reader import BoltReader
-from shoal.etcd.snapshots.bolt_writer import BoltWriter
-from shoal.etcd.snapshots.loading import NotASnapshot, read_database
-from shoal.etcd.snapshots.saving import write_database
-from shoal.etcd.state.importing import export_state, parts
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import encode_request
-from shoal.etcd.state.state import State
+from shoal.runtime.servers.etcd.command import run_command
+from shoal.runtime.servers.etcd.snapshots import restoring
+from shoal.runtime.servers.etcd.snapshots.bolt_reader import BoltReader
+from shoal.runtime.servers.etcd.snapshots.bolt_writer import BoltWriter
+from shoal.runtime.servers.etcd.snapshots.loading import NotASnapshot, read_database
+from shoal.runtime.servers.etcd.snapshots.saving import write_database
+from shoal.runtime.servers.etcd.state.importing import export_state, parts
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import encode_request
+from shoal.runtime.servers.etcd.state.state import State
 from tests.interop.conftest import required
 from tests.runtime.etcd.client import Client
 from tests.runtime.etcd.processes import Cluster

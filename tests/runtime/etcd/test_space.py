@@ -14,8 +14,8 @@ import shoal.etcd
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest
 from raft import Persist
-from shoal.etcd.state.usage import EMPTY, Usage
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.servers.etcd.state.usage import EMPTY, Usage
 from tests.runtime.etcd.client import Client
 from tests.support.in_process import in_process
 

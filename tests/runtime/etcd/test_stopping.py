@@ -5,8 +5,8 @@ import asyncio
 import aiohttp
 import pytest
 
-from shoal.etcd.serving import Server
-from shoal.etcd.settings import make_settings
+from shoal.runtime.servers.etcd.serving import Server
+from shoal.runtime.servers.etcd.settings import make_settings
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

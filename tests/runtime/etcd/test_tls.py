@@ -13,7 +13,7 @@ import pytest
 
 import shoal.etcd
 from shoal.errors import CannotStart
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 from tests.interop.conftest import required
 from tests.runtime.etcd.client import Client
 from tests.runtime.etcd.processes import Cluster

@@ -13,13 +13,13 @@ import shoal.etcd
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Get, Put
 from raft.sessions import ClientSession
-from shoal.etcd.messages import pb
-from shoal.etcd.services.tokens import Tokens
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import encode_request
-from shoal.etcd.state.users import Users
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Refused
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Refused
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.tokens import Tokens
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import encode_request
+from shoal.runtime.servers.etcd.state.users import Users
 from tests.runtime.etcd.client import Client
 
 pytestmark = pytest.mark.real_time

@@ -19,10 +19,10 @@ import pytest
 
 from kvstore.dialects.etcd.messages import EtcdError
 from kvstore.dialects.etcd.watches import WatchStream
-from shoal.etcd.messages import pb
-from shoal.etcd.state.replica import CHANGES, READS, EtcdReplica
-from shoal.etcd.state.requests import decode_answer, encode_request
-from shoal.etcd_api.translation import event, watch_create_request
+from shoal.runtime.etcd_api.translation import event, watch_create_request
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state.replica import CHANGES, READS, EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import decode_answer, encode_request
 
 METHODS = CHANGES | READS
 VECTORS = sorted((Path(__file__).parent / "vectors").glob("*.json"))

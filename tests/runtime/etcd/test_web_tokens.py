@@ -9,11 +9,11 @@ import pytest
 import shoal.etcd
 from kvstore.dialects.etcd.messages import EtcdError
 from shoal.errors import CannotStart
-from shoal.etcd.configuration.auth_token import read_auth_token
-from shoal.etcd.configuration.flags import ConfigurationError
-from shoal.etcd.services.tokens import Tokens
-from shoal.etcd.services.web_tokens import SigningKey, WebTokens
-from shoal.etcd.state.users import Users
+from shoal.runtime.servers.etcd.configuration.auth_token import read_auth_token
+from shoal.runtime.servers.etcd.configuration.flags import ConfigurationError
+from shoal.runtime.servers.etcd.services.tokens import Tokens
+from shoal.runtime.servers.etcd.services.web_tokens import SigningKey, WebTokens
+from shoal.runtime.servers.etcd.state.users import Users
 from tests.runtime.etcd.client import Client
 from tests.support.certificates import Authority
 

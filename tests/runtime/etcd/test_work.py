@@ -4,16 +4,16 @@ import asyncio
 from types import SimpleNamespace
 from unittest import mock
 
-from shoal.etcd.http2.frames import ACK, PING, PREFACE, frame
-from shoal.etcd.http2.sending import Sender, Stream
-from shoal.etcd.messages import pb
-from shoal.etcd.services.watches import Watching
-from shoal.etcd.settings import make_settings
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import encode_request
-from shoal.etcd.state.usage import Usage
-from shoal.etcd.web import port
-from shoal.etcd.web.calls import Call, Caller, Telemetry
+from shoal.runtime.servers.etcd.http2.frames import ACK, PING, PREFACE, frame
+from shoal.runtime.servers.etcd.http2.sending import Sender, Stream
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.watches import Watching
+from shoal.runtime.servers.etcd.settings import make_settings
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import encode_request
+from shoal.runtime.servers.etcd.state.usage import Usage
+from shoal.runtime.servers.etcd.web import port
+from shoal.runtime.servers.etcd.web.calls import Call, Caller, Telemetry
 
 
 def test_a_ping_soon_after_another_is_acknowledged_later_and_in_order(monkeypatch):

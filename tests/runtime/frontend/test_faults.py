@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from shoal.frontend.faults import Faults
+from shoal.runtime.servers.common.faults import Faults
 
 pytestmark = pytest.mark.real_time
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from shoal.frontend.node import FrontendNode
+from shoal.runtime.servers.common.node import FrontendNode
 
 pytestmark = pytest.mark.real_time
 

@@ -23,8 +23,8 @@ import shoal
 import shoal.consul.testing
 import shoal.etcd
 import shoal.zookeeper
-from shoal.frontend import child
-from shoal.frontend.testing import run_server
+from shoal.runtime.servers.common import child
+from shoal.runtime.servers.common.testing import run_server
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

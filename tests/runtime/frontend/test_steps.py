@@ -26,16 +26,16 @@ from kvstore.dialects.zookeeper.draft import Draft
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
 from kvstore.steps import complete
-from shoal.consul.state.calls import Call, encode_call
-from shoal.consul.state.replica import CALL, ConsulReplica, answered
-from shoal.etcd.messages import pb
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import encode_request
-from shoal.etcd_api import translation
-from shoal.node.state.replica import PENDING
-from shoal.zookeeper.clients.words import _WORDS
-from shoal.zookeeper.state.replica import ZookeeperReplica
-from shoal.zookeeper.wire.requests import Entry
+from shoal.runtime.etcd_api import translation
+from shoal.runtime.node.state.replica import PENDING
+from shoal.runtime.servers.consul.state.calls import Call, encode_call
+from shoal.runtime.servers.consul.state.replica import CALL, ConsulReplica, answered
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import encode_request
+from shoal.runtime.servers.zookeeper.clients.words import _WORDS
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica
+from shoal.runtime.servers.zookeeper.wire.requests import Entry
 from tests.runtime.logs.record import compared
 from tests.support.floods import etcd_method
 from tests.support.in_process import in_process
@@ -50,7 +50,7 @@ KEYS = [f"old/{number:03}" for number in range(256)]
 def forced(monkeypatch):
     """Make steps small and slow; return the keys that each end of a deletion has removed."""
     monkeypatch.setattr(State, "slice_size", 2)
-    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.state.replicated_store.STEP_TIME_MIN", 0.02)
     counts, finish = [], State.finish
 
     def counted(self):
@@ -149,7 +149,7 @@ def test_no_etcd_request_or_timer_completes_a_deletion(forced, monkeypatch):
     }
     others = "lease/leases", "cluster/member/list", "auth/user/list"
     maintenance = "status", "hash", "alarm", "snapshot", "defragment"
-    monkeypatch.setattr("shoal.etcd.services.compaction.INTERVAL", 0.1)
+    monkeypatch.setattr("shoal.runtime.servers.etcd.services.compaction.INTERVAL", 0.1)
     options = {"auto-compaction-mode": "revision", "auto-compaction-retention": "1000"}
     with in_process("etcd", **options) as server, grpc.insecure_channel(server.address) as channel:
         api, watch = f"{server.url}/v3", etcd_method(channel, "Watch/Watch", "stream_stream")
@@ -216,8 +216,8 @@ def test_no_zookeeper_request_or_timer_completes_a_deletion(forced, monkeypatch)
 
 def test_etcd_builds_a_large_watch_response_in_steps(monkeypatch):
     monkeypatch.setattr(watches, "BATCH_REVISIONS", 10)
-    monkeypatch.setattr("shoal.etcd.services.watches._EVENTS_MAX", 10)
-    monkeypatch.setattr("shoal.net.turns.TURN", 0)
+    monkeypatch.setattr("shoal.runtime.servers.etcd.services.watches._EVENTS_MAX", 10)
+    monkeypatch.setattr("shoal.runtime.net.turns.TURN", 0)
     iterations = Counter()
 
     def counted(name, function):
@@ -231,7 +231,9 @@ def test_etcd_builds_a_large_watch_response_in_steps(monkeypatch):
 
     sizes = []
     monkeypatch.setattr(watches, "event_of", counted("read", watches.event_of))
-    monkeypatch.setattr("shoal.etcd.services.watches.event", counted("encoded", translation.event))
+    monkeypatch.setattr(
+        "shoal.runtime.servers.etcd.services.watches.event", counted("encoded", translation.event)
+    )
     with in_process("etcd") as server, grpc.insecure_channel(server.address) as channel:
         for part in (KEYS[:128], KEYS[128:]):
             puts = [{"request_put": {"key": encoded(key)}} for key in part]
@@ -251,7 +253,7 @@ def test_etcd_builds_a_large_watch_response_in_steps(monkeypatch):
 
 
 def test_etcd_encodes_the_deleted_keys_in_steps(monkeypatch):
-    monkeypatch.setattr("shoal.etcd.state.operations._RECORDS_MAX", 16)
+    monkeypatch.setattr("shoal.runtime.servers.etcd.state.operations._RECORDS_MAX", 16)
     whole, cut = EtcdReplica(), EtcdReplica()
     cut.store.state.slice_size, cut.store.sliced = 100, True
     puts = [("Put", pb.PutRequest(key=key.encode(), value=b"v", lease=7)) for key in KEYS]
@@ -276,7 +278,7 @@ def test_consul_responds_to_a_client_agent_in_steps_from_one_state(monkeypatch, 
     arguments = {"keys.tree": ("old/",), "transactions.read": (steps,)}.get(name, ())
     call = Call(name, arguments, "", 0.0)
     expected = answered(lambda: attrs.astuple(replica.read(call)))
-    monkeypatch.setattr("shoal.consul.state.replica._ROWS_MAX", 16)
+    monkeypatch.setattr("shoal.runtime.servers.consul.state.replica._ROWS_MAX", 16)
 
     steps = replica.querying(CALL + encode_call(call))
     next(steps)
@@ -350,7 +352,7 @@ def test_consul(forced, path, body, behavior, deletions):
 
 
 def test_consul_restores_a_snapshot_in_steps(monkeypatch):
-    monkeypatch.setattr("shoal.node.state.replica._READ_BYTES", 100)
+    monkeypatch.setattr("shoal.runtime.node.state.replica._READ_BYTES", 100)
     iterations, feed = [], SnapshotReader.feed
 
     def counted(self, data):
@@ -426,7 +428,7 @@ def test_zookeeper(forced, way):
 
 def test_zookeeper_runs_a_large_multi_in_steps(monkeypatch):
     monkeypatch.setattr("kvstore.dialects.zookeeper.server.REQUESTS_PER_STEP", 8)
-    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.state.replicated_store.STEP_TIME_MIN", 0.02)
     log, run = [], Draft.run
 
     def counted(self, request):
@@ -452,7 +454,7 @@ def test_zookeeper_saves_hashes_and_restores_acls_in_steps(monkeypatch):
     for key in KEYS:
         replica.lists.assign(f"/{key}", 1, (Entry(1, "ip", "10.0.0.1"),))
     expected, digest = replica.snapshot(), compared(replica)
-    monkeypatch.setattr("shoal.zookeeper.state.access._ROWS_MAX", 16)
+    monkeypatch.setattr("shoal.runtime.servers.zookeeper.state.access._ROWS_MAX", 16)
     assert compared(replica) == digest
 
     pieces = replica.snapshot_pieces()

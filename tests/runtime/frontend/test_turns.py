@@ -12,12 +12,12 @@ from kazoo.client import KazooClient
 
 import shoal
 import shoal.sync
-from shoal.consul.web import response
-from shoal.etcd.messages import pb
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.net.turns import TURN
-from shoal.node.state.replica import Replica
-from shoal.zookeeper.state import reads
+from shoal.runtime.net.turns import TURN
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.servers.consul.web import response
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.zookeeper.state import reads
 from tests.support.floods import etcd_method
 from tests.support.in_process import in_process
 

@@ -4,7 +4,7 @@ import pytest
 
 import shoal.consul.testing
 from raft.testing import Cluster
-from shoal.visualise.watching import filmed
+from shoal.runtime.visualise.watching import filmed
 
 pytestmark = pytest.mark.slow
 

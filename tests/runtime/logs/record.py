@@ -33,12 +33,12 @@ import kvstore as kv
 import shoal
 import shoal.consul.testing
 import shoal.sync
-from shoal.frontend.hosting import Host
-from shoal.frontend.testing import RunningServer
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.state.digests import PendingDigest
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.state.digests import PendingDigest
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.servers.common.hosting import Host
+from shoal.runtime.servers.common.testing import RunningServer
 
 #: Seconds for the shortest TTLs to run out, so that the log has expiries too.
 EXPIRY = 4.0

@@ -13,13 +13,13 @@ from kvstore import Watches
 from kvstore.steps import complete
 from raft import Entries
 from raft.statemachine.replicated.control import ACTIVATE, control_entry
-from shoal.consul.state.replica import ConsulReplica
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.state.replica import STORE
-from shoal.node.state.steps import StepwiseApplier
-from shoal.node.state.versions import VERSIONS
-from shoal.zookeeper.state.replica import ZookeeperReplica
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.state.replica import STORE
+from shoal.runtime.node.state.steps import StepwiseApplier
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica
 from tests.runtime.logs.record import compared, ledger_digest, ledger_replica
 
 REPLICAS = {

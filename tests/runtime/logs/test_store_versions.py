@@ -12,9 +12,9 @@ from kvstore import Configure, encode_command
 from kvstore.config import FEATURE_LEVEL
 from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from raft.statemachine.replicated.state import INTERNAL
-from shoal.node.state import cached_responses, replica
-from shoal.node.state.replica import STORE, Replica
-from shoal.node.state.versions import VERSIONS, Version
+from shoal.runtime.node.state import cached_responses, replica
+from shoal.runtime.node.state.replica import STORE, Replica
+from shoal.runtime.node.state.versions import VERSIONS, Version
 
 #: The fields of each released row that differ from their defaults. Add rows; never edit one.
 RELEASED = {

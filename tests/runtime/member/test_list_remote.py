@@ -9,8 +9,8 @@ import pytest
 import memberlist
 import shoal
 import shoal.sync
-from shoal.member import list_remote
-from shoal.member.list_remote import list_remote_members
+from shoal.runtime.member import list_remote
+from shoal.runtime.member.list_remote import list_remote_members
 from tests.support.in_process import in_process
 
 pytestmark = pytest.mark.real_time

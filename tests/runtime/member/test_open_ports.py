@@ -3,7 +3,7 @@
 import pytest
 
 import shoal
-from shoal.command import serve
+from shoal.runtime.command import serve
 
 ANY = {"bind": "0.0.0.0:0", "advertise": "127.0.0.1"}
 

@@ -9,8 +9,8 @@ import pytest
 from serfevents import Recovered, UserEventReceived
 from shoal import SerfAgent
 from shoal.drivers.asyncio_driver import Driver
-from shoal.member import discovery
-from shoal.member.core import MemberCore
+from shoal.runtime.member import discovery
+from shoal.runtime.member.core import MemberCore
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 

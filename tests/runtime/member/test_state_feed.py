@@ -2,7 +2,7 @@
 
 from random import Random
 
-from shoal.member.states import StateFeed
+from shoal.runtime.member.states import StateFeed
 
 
 class States(dict):

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 import pytest
 
 import shoal
-from shoal.command import serve
-from shoal.node.admin import membership, messages
-from shoal.node.admin.errors import TryAgain
-from shoal.node.admin.service import REMOVED
-from shoal.node.cluster.removals import record_removal
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.command import serve
+from shoal.runtime.node.admin import membership, messages
+from shoal.runtime.node.admin.errors import TryAgain
+from shoal.runtime.node.admin.service import REMOVED
+from shoal.runtime.node.cluster.removals import record_removal
+from shoal.runtime.node.wire.messages import RequestKind
 from tests.support.admin import (
     _no_signal_handlers,  # noqa: F401
     cluster,
@@ -126,7 +126,7 @@ def test_remove_refuses_to_lose_the_quorum_right_after_a_failure(tmp_path):
 
 
 def test_remove_does_not_count_a_voter_whose_removal_is_under_way(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.node.cluster.reconciler.is_removed", lambda *_: False)
+    monkeypatch.setattr("shoal.runtime.node.cluster.reconciler.is_removed", lambda *_: False)
 
     async def story():
         async with AsyncExitStack() as stack:
@@ -146,7 +146,9 @@ def test_a_recorded_removal_is_never_refused(tmp_path, monkeypatch):
         async with AsyncExitStack() as stack:
             leader, second, third = await cluster(stack, tmp_path, 3)
             await third.close()
-            monkeypatch.setattr("shoal.node.cluster.reconciler.is_removed", lambda *_: False)
+            monkeypatch.setattr(
+                "shoal.runtime.node.cluster.reconciler.is_removed", lambda *_: False
+            )
             await record(leader, second)
 
             with pytest.raises(TryAgain, match="not committed yet"):

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from shoal.node.admission import (
+from shoal.runtime.node.admission import (
     DELAY,
     OVERHEAD,
     RESERVE,

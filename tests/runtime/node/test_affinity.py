@@ -4,9 +4,9 @@ import pytest
 
 from raft.discovery.peers import Stage
 from serfevents.status import Status
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.lineage import Relation, relation, successor_id
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag, by_id, find_clone
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.lineage import Relation, relation, successor_id
+from shoal.runtime.node.cluster.server_tag import ServerInfo, ServerTag, by_id, find_clone
 
 ORIGINAL, OTHER = "a" * 16, "f" * 16
 FIRST = successor_id(ORIGINAL, 100, bytes(8))

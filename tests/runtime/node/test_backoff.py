@@ -11,12 +11,12 @@ import pytest
 import shoal
 from kvstore import Get
 from kvstore.codec.codec import encode_command
-from shoal.member.core import MemberCore
-from shoal.member.list_remote import StateRequest
-from shoal.node.client.backoff import PAUSE, Backoff
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Retry
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.member.list_remote import StateRequest
+from shoal.runtime.node.client.backoff import PAUSE, Backoff
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Retry
 from shoal.testing.runner.decorator import play
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -116,8 +116,8 @@ def test_the_delay_stays_short_during_each_election(seed):
 
 
 def test_a_server_without_a_leader_slows_down_many_clients_but_not_one(seed, monkeypatch):
-    monkeypatch.setattr("shoal.node.server.limiter.RETRYING_MAX", 2)
-    monkeypatch.setattr("shoal.node.server.limiter.RETRY_DELAY", 0.1)
+    monkeypatch.setattr("shoal.runtime.node.server.limiter.RETRYING_MAX", 2)
+    monkeypatch.setattr("shoal.runtime.node.server.limiter.RETRY_DELAY", 0.1)
 
     async def latency(store):
         while True:

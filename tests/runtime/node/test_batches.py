@@ -12,20 +12,26 @@ from raft import Entries
 from raft.sessions import OUTSTANDING_MAX, Command, Register, encode_request
 from raft.statemachine.replicated.control import Control
 from raft.statemachine.replicated.state import request_entry
-from shoal.consul.agent import batching as consul
-from shoal.consul.state.calls import Call, encode_call
-from shoal.consul.state.replica import CALL, ConsulReplica
-from shoal.etcd.messages import pb
-from shoal.etcd.services import batching as etcd
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.node.client.client import StoreClient
-from shoal.node.client.pending import plain
-from shoal.node.client.store import ShoalBackend
-from shoal.node.state import steps
-from shoal.node.state.replica import Replica
-from shoal.node.wire.batches import BYTES_MAX, Batching, commands_in, decode_batch, encode_batch
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Gone, Refused, Retry
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.state import steps
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.batches import (
+    BYTES_MAX,
+    Batching,
+    commands_in,
+    decode_batch,
+    encode_batch,
+)
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Gone, Refused, Retry
+from shoal.runtime.servers.consul.agent import batching as consul
+from shoal.runtime.servers.consul.state.calls import Call, encode_call
+from shoal.runtime.servers.consul.state.replica import CALL, ConsulReplica
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services import batching as etcd
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
 
 DEPOSED = Retry("leadership lost", "n1.1")
 
@@ -200,7 +206,7 @@ def test_batches_hold_no_more_writes_than_the_sessions_did(monkeypatch):
         await asyncio.gather(*writes)
         return in_flight
 
-    monkeypatch.setattr("shoal.node.client.client.SESSIONS_MAX", 1)
+    monkeypatch.setattr("shoal.runtime.node.client.client.SESSIONS_MAX", 1)
     assert 2 < run(story()) <= 1 + OUTSTANDING_MAX
 
 

@@ -6,7 +6,7 @@ from random import Random
 
 from raft.discovery.bootstrap import BootstrapState
 from raft.testing import SimulatedDisk
-from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
 
 LOG = bytes(range(16))
 

@@ -9,18 +9,18 @@ import msgpack
 import pytest
 
 import shoal
-from shoal.node.admin.messages import LEADER, HoldVersions
-from shoal.node.client.connection import ClientConnection
-from shoal.node.state.versions import VERSIONS
-from shoal.node.wire.capabilities import (
+from shoal.runtime.node.admin.messages import LEADER, HoldVersions
+from shoal.runtime.node.client.connection import ClientConnection
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.node.wire.capabilities import (
     OWN,
     decode_capabilities,
     encode_greeting,
 )
-from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello
-from shoal.node.wire.responses import Done
-from shoal.node.wire.results import read_result
+from shoal.runtime.node.wire.framing import WireError
+from shoal.runtime.node.wire.messages import Hello, RequestKind, encode_hello
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.node.wire.results import read_result
 from tests.support.nodes import node, play, where
 
 HELLO = Hello("client", "tester")

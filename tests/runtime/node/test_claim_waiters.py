@@ -9,11 +9,11 @@ import pytest
 
 import shoal
 from kvstore import ClaimFirst, Malformed, Put, encode_command
+from shoal.base.net.addresses import format_address
 from shoal.coordination.backend import now_ms
-from shoal.net.addresses import format_address
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.results import read_result
-from shoal.node.wire.watch_messages import encode_wait
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.results import read_result
+from shoal.runtime.node.wire.watch_messages import encode_wait
 from tests.runtime.remote.conformance import finish_next
 from tests.support.recipes import record, simulated, started
 

@@ -10,11 +10,11 @@ import pytest
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Create
 from raft import Config, Role, TransferRefused
-from shoal.node.client.pending import PendingRequest, plain
-from shoal.node.core import NodeCore
-from shoal.node.server.log_writer import InlineLogWriter, LogWriter
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Refused
+from shoal.runtime.node.client.pending import PendingRequest, plain
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.server.log_writer import InlineLogWriter, LogWriter
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Refused
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

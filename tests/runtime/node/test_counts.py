@@ -9,8 +9,8 @@ import pytest
 
 import shoal
 from raft import Config, SendMessage
-from shoal.node.server.log_writer import LogWriter
-from shoal.node.server.server import StoreServer
+from shoal.runtime.node.server.log_writer import LogWriter
+from shoal.runtime.node.server.server import StoreServer
 from tests.support.simulated_store import URL, with_servers
 
 pytestmark = pytest.mark.slow

@@ -13,8 +13,8 @@ from itertools import product
 import pytest
 
 import shoal
-from shoal.command.main import main
-from shoal.node.recovery import inspect
+from shoal.runtime.command.main import main
+from shoal.runtime.node.recovery import inspect
 from tests.support.damage import DAMAGE, damage, keys_of, raft_of
 from tests.support.nodes import leads, node, play, three, where
 from tests.support.waiting import until

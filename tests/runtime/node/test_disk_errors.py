@@ -14,15 +14,15 @@ from attrs import evolve
 
 import shoal
 from raft import Entries, HardState, Persist
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.identity import node_id
-from shoal.consul.agent.persistence import PersistedState
 from shoal.disk import Directory, LogDirectory
-from shoal.etcd import serving as etcd_serving
-from shoal.etcd import settings as etcd_settings
-from shoal.frontend.restarts import serve
-from shoal.zookeeper import serving as zookeeper_serving
-from shoal.zookeeper import settings as zookeeper_settings
+from shoal.runtime.servers.common.restarts import serve
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.identity import node_id
+from shoal.runtime.servers.consul.agent.persistence import PersistedState
+from shoal.runtime.servers.etcd import serving as etcd_serving
+from shoal.runtime.servers.etcd import settings as etcd_settings
+from shoal.runtime.servers.zookeeper import serving as zookeeper_serving
+from shoal.runtime.servers.zookeeper import settings as zookeeper_settings
 from tests.support.nodes import node, play
 
 pytestmark = pytest.mark.real_time
@@ -80,7 +80,7 @@ def test_a_full_disk_disconnects_clients_and_is_waited_for_unless_it_breaks(
     tmp_path, monkeypatch, make
 ):
     """A connection that stayed open would keep watches that never fire again."""
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
         started = asyncio.Queue()
@@ -125,7 +125,7 @@ def test_a_failed_server_object_can_be_started_again(tmp_path, monkeypatch, make
 
 @pytest.mark.slow
 def test_a_node_stops_waiting_for_room_if_its_disk_breaks(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
         core, reasons = node("n1", tmp_path)._core, asyncio.Queue()
@@ -156,7 +156,7 @@ def test_closing_immediately_after_a_full_disk_does_not_raise_cancelled(tmp_path
 
 @pytest.mark.slow
 def test_a_server_that_was_closed_while_its_disk_was_full_stays_closed(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
         core = node("n1", tmp_path)._core
@@ -239,7 +239,7 @@ async def logged(caplog, text):
 
 @pytest.mark.slow
 def test_a_restart_after_a_full_disk_waits_for_a_port_that_is_in_use(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.02)
 
     async def story():
         core = node("n1", tmp_path)._core
@@ -259,7 +259,7 @@ def test_a_restart_after_a_full_disk_waits_for_a_port_that_is_in_use(tmp_path, m
 @pytest.mark.slow
 @pytest.mark.parametrize("make", [etcd, zookeeper])
 def test_a_frontend_restart_waits_for_a_port_that_is_in_use(tmp_path, monkeypatch, caplog, make):
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.02)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.02)
     attempts = []
 
     def in_use(*_, **__):
@@ -271,7 +271,7 @@ def test_a_frontend_restart_waits_for_a_port_that_is_in_use(tmp_path, monkeypatc
         serving = asyncio.create_task(serve(lambda: make(tmp_path), started.put_nowait))
         server = await started.get()
         with monkeypatch.context() as taken:
-            taken.setattr("shoal.node.platform.tcp_listener", in_use)
+            taken.setattr("shoal.runtime.node.platform.tcp_listener", in_use)
             with monkeypatch.context() as full:
                 await break_disk(server, full, errno.ENOSPC)
             while len(attempts) < 3:

@@ -13,8 +13,8 @@ import pytest
 
 import shoal
 from shoal import Node
-from shoal.command.main import main
-from shoal.storage.log_directory import Directory
+from shoal.disk.log_directory import Directory
+from shoal.runtime.command.main import main
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play as play_simulated
 from shoal.testing.sim.fault_plan import KINDS, Fault, FaultKind, Start
@@ -146,7 +146,7 @@ def test_a_server_whose_disk_was_full_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     full = limit_disk(monkeypatch, Directory)
-    monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.05)
+    monkeypatch.setattr("shoal.runtime.node.core.ROOM_INTERVAL", 0.05)
 
     async def story() -> None:
         async with node("n1", tmp_path) as one:

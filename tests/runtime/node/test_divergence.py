@@ -17,9 +17,9 @@ from kazoo.client import KazooClient
 
 import shoal.consul.testing
 import shoal.etcd
-from shoal.node.state import replicated_store
-from shoal.zookeeper.serving import Server
-from shoal.zookeeper.settings import make_settings
+from shoal.runtime.node.state import replicated_store
+from shoal.runtime.servers.zookeeper.serving import Server
+from shoal.runtime.servers.zookeeper.settings import make_settings
 from tests.runtime.etcd.client import Client
 from tests.support.admin import cluster
 from tests.support.divergence import corrupt

@@ -21,17 +21,18 @@ from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.peers import Stage
 from serfevents.status import Status
 from shoal import Node
-from shoal.engine.backend import CHOSEN
-from shoal.node.client.client import StoreClient
-from shoal.node.client.pending import plain
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.peers import PeerConnection
-from shoal.node.state.replica import ANSWER_BYTES_MAX
-from shoal.node.wire.connection import BACKLOG_MAX
-from shoal.node.wire.framing import FrameParser
-from shoal.node.wire.messages import (
+from shoal.base.engine.backend import CHOSEN
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.cluster.server_tag import ServerInfo, ServerTag
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.server.peers import PeerConnection
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX
+from shoal.runtime.node.wire.connection import BACKLOG_MAX
+from shoal.runtime.node.wire.framing import FrameParser
+from shoal.runtime.node.wire.messages import (
     Hello,
     RequestKind,
     decode_reply,
@@ -40,8 +41,7 @@ from shoal.node.wire.messages import (
     encode_reply,
     encode_request,
 )
-from shoal.node.wire.responses import Answer, Done, Opened, Retry
-from shoal.storage.log_directory import LogDirectory
+from shoal.runtime.node.wire.responses import Answer, Done, Opened, Retry
 from tests.support.nodes import TIMEOUT, node, play
 from tests.support.ports import free_port
 from tests.support.same_loop import SameLoop
@@ -162,7 +162,7 @@ def test_a_start_that_is_cancelled_frees_the_directory(
 
     async def story() -> None:
         with monkeypatch.context() as patched:
-            patched.setattr("shoal.node.server.store_directory.LogDirectory", Long)
+            patched.setattr("shoal.runtime.node.server.store_directory.LogDirectory", Long)
             starting = asyncio.create_task(node("n1", tmp_path).start())
             assert await asyncio.to_thread(is_reading.wait, TIMEOUT)
             starting.cancel()
@@ -292,7 +292,9 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What does not fit is to be asked again."""
-    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", TIMEOUT)  # it reads eventually
+    monkeypatch.setattr(
+        "shoal.runtime.node.wire.connection.SILENCE_MAX", TIMEOUT
+    )  # it reads eventually
     count = 3 * BACKLOG_MAX // ANSWER_BYTES_MAX
 
     async def story() -> None:

@@ -11,8 +11,8 @@ from kvstore.commands import Put, Txn
 from kvstore.durations import Milliseconds
 from raft import Config, Configuration, Persist, Role, SendMessage
 from raft.sessions import Register, encode_request
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answered, Retry
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answered, Retry
 
 #: The number of seconds by which the clock of n2 is ahead of the clock of n1.
 SKEW = 1000.0

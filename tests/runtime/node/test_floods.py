@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 
 import shoal
-from shoal.node.admission import Admission
-from shoal.node.server import inbound, writes
+from shoal.runtime.node.admission import Admission
+from shoal.runtime.node.server import inbound, writes
 from tests.support.simulated_store import URL, with_servers
 
 pytestmark = pytest.mark.slow
@@ -55,7 +55,7 @@ async def longest_write(cluster, store, seconds):
 @pytest.mark.parametrize("is_old", [False, True])
 def test_a_bystander_keeps_its_lock_and_floods_share_the_rest(monkeypatch, is_old):
     if is_old:
-        monkeypatch.setattr("shoal.node.client.client.Admission", Unlimited)
+        monkeypatch.setattr("shoal.runtime.node.client.client.Admission", Unlimited)
 
     async def story(cluster, nodes):
         slow_down_followers(cluster, nodes, 1e6)
@@ -89,7 +89,7 @@ def test_a_flooding_client_keeps_its_own_lock():
 
 @pytest.mark.parametrize(("module", "limit"), [(inbound, "WRITE"), (writes, "WAITING")])
 def test_waiting_writes_cost_the_leader_bounded_memory(monkeypatch, module, limit):
-    monkeypatch.setattr("shoal.node.client.client.Admission", Unlimited)
+    monkeypatch.setattr("shoal.runtime.node.client.client.Admission", Unlimited)
     monkeypatch.setattr(module, f"{limit}_BYTES_MAX", 200_000)
     submit, sizes = Admission.submit, []
 
@@ -110,7 +110,7 @@ def test_waiting_writes_cost_the_leader_bounded_memory(monkeypatch, module, limi
 
 
 def test_waiting_writes_move_to_the_next_leader(monkeypatch):
-    monkeypatch.setattr("shoal.node.client.client.Admission", Unlimited)
+    monkeypatch.setattr("shoal.runtime.node.client.client.Admission", Unlimited)
 
     async def story(cluster, nodes):
         slow_down_followers(cluster, nodes, 1e6)

@@ -8,9 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError, frame
-from shoal.node.wire.messages import decode_hello, decode_reply, decode_request, encode_reply
-from shoal.node.wire.responses import (
+from shoal.runtime.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError, frame
+from shoal.runtime.node.wire.messages import (
+    decode_hello,
+    decode_reply,
+    decode_request,
+    encode_reply,
+)
+from shoal.runtime.node.wire.responses import (
     Answer,
     Done,
     Gone,

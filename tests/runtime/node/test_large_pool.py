@@ -7,11 +7,11 @@ from unittest.mock import Mock
 import pytest
 
 from memberlist.wire.codec import encode_alive
-from shoal.member.core import MemberCore
-from shoal.member.ring import Ring
-from shoal.node.cluster import machine
-from shoal.node.cluster.server_tag import TAG, ServerTag, Stage
-from shoal.node.core import NodeCore
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.member.ring import Ring
+from shoal.runtime.node.cluster import machine
+from shoal.runtime.node.cluster.server_tag import TAG, ServerTag, Stage
+from shoal.runtime.node.core import NodeCore
 from tests.support.large_pool import CONFIG, SIZE, Reads, failure, large_pool
 
 pytestmark = pytest.mark.real_time

@@ -8,11 +8,17 @@ from typing import cast
 import pytest
 from attrs import define
 
-from shoal.node.server import limiter
-from shoal.node.server.inbound import FRAME_TIME, InboundConnection
-from shoal.node.server.limiter import PARTS_BYTES_MAX, ConnectionLimiter
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_reply, encode_request
-from shoal.node.wire.responses import Done
+from shoal.runtime.node.server import limiter
+from shoal.runtime.node.server.inbound import FRAME_TIME, InboundConnection
+from shoal.runtime.node.server.limiter import PARTS_BYTES_MAX, ConnectionLimiter
+from shoal.runtime.node.wire.messages import (
+    Hello,
+    RequestKind,
+    encode_hello,
+    encode_reply,
+    encode_request,
+)
+from shoal.runtime.node.wire.responses import Done
 from tests.support.races import PORT, Backend, explore
 
 pytestmark = pytest.mark.real_time

@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.node.wire.framing import WireError
-from shoal.node.wire.status import STATUS_REQUEST, decode_status
-from shoal.node.wire.watch_messages import decode_watch_response
+from shoal.runtime.node.wire.framing import WireError
+from shoal.runtime.node.wire.status import STATUS_REQUEST, decode_status
+from shoal.runtime.node.wire.watch_messages import decode_watch_response
 
 NESTED = b"\x91" * 1000 + b"\xc0"
 

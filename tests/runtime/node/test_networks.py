@@ -16,15 +16,15 @@ import shoal
 from kvstore import GetOk, encode_result
 from raft.discovery.peers import Stage
 from serfevents import Status
+from shoal.base.net.addresses import format_address
 from shoal.coordination.kv import KeyValueAPI
-from shoal.net.addresses import format_address
-from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalBackend
-from shoal.node.client.watch_failover import NO_HISTORY
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag
-from shoal.node.server.peers import PeerConnection
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.client.watch_failover import NO_HISTORY
+from shoal.runtime.node.cluster.server_tag import ServerInfo, ServerTag
+from shoal.runtime.node.server.peers import PeerConnection
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done
 from tests.support.nodes import node, play, where
 from tests.support.ports import free_address
 
@@ -77,7 +77,7 @@ def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
 def test_an_unreachable_store_port_is_logged_with_its_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("shoal.node.server.peers.UNREACHED", 0.1)
+    monkeypatch.setattr("shoal.runtime.node.server.peers.UNREACHED", 0.1)
     closed = free_address()
 
     async def story() -> None:

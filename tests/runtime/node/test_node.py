@@ -267,7 +267,7 @@ def test_the_disk_never_blocks_the_event_loop(
 
     async def story() -> None:
         async with node("n1", tmp_path) as server:
-            monkeypatch.setattr("shoal.storage.log_directory.sync_data", sync)
+            monkeypatch.setattr("shoal.disk.log_directory.sync_data", sync)
             for _ in range(5):
                 await server.put("a", b"1")
 

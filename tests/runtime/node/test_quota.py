@@ -19,15 +19,15 @@ from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from raft.statemachine.replicated.state import request_entry
-from shoal.consul.state.replica import ConsulReplica
-from shoal.node.client.call import Call
-from shoal.node.state import snapshots
-from shoal.node.state.limits import HISTORY_BYTES, QUOTA, Limits, quota_of
-from shoal.node.state.replica import STORE, Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.state.versions import VERSIONS
-from shoal.node.wire.responses import Done, Oversized
-from shoal.process.arguments import byte_size
+from shoal.runtime.node.client.call import Call
+from shoal.runtime.node.state import snapshots
+from shoal.runtime.node.state.limits import HISTORY_BYTES, QUOTA, Limits, quota_of
+from shoal.runtime.node.state.replica import STORE, Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.node.wire.responses import Done, Oversized
+from shoal.runtime.process.arguments import byte_size
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
 from tests.support.nodes import node, play, where
 
 
@@ -197,7 +197,7 @@ def test_invalid_settings_are_refused(tmp_path, name, value, is_server):
 
 _FREE_BLOCKS = """
 from pathlib import Path
-from shoal.process.garbage import return_large_blocks
+from shoal.runtime.process.garbage import return_large_blocks
 
 def resident():
     return int(Path("/proc/self/statm").read_text().split()[1])

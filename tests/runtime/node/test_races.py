@@ -20,9 +20,9 @@ from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
-from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.cluster.server_tag import ServerInfo, ServerTag
 from tests.support.races import PORT, Backend, explore
 
 pytestmark = pytest.mark.real_time

@@ -4,9 +4,9 @@ import asyncio
 from functools import partial
 from itertools import count
 
-from shoal.node.readable import until_readable
-from shoal.node.state.read_gate import ReadGate
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.node.state.read_gate import ReadGate
+from shoal.runtime.node.state.replica import Replica
 
 
 def test_readers_run_once_and_in_order_unless_cancelled():

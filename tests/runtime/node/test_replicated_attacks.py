@@ -20,9 +20,9 @@ from raft.statemachine.replicated.control import (
     is_from_later_release,
 )
 from raft.statemachine.replicated.state import CannotApply, request_entry
-from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
-from shoal.node.wire.messages import encode_reply
-from shoal.node.wire.responses import Done, Oversized, Refused
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX, Replica
+from shoal.runtime.node.wire.messages import encode_reply
+from shoal.runtime.node.wire.responses import Done, Oversized, Refused
 from tests.support.log_entries import (
     ENTRIES,
     NESTED,

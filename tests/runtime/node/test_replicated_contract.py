@@ -26,7 +26,7 @@ from raft.messages import (
     RequestVoteResponse,
 )
 from raft.sessions import Command, Register, encode_request
-from shoal.node.state.replicated_store import ReplicatedOutput, ReplicatedStore
+from shoal.runtime.node.state.replicated_store import ReplicatedOutput, ReplicatedStore
 from tests.contract import Battery, Call, Step, assert_same_under_hash_seeds, call
 from tests.raft.vocabulary import THREE, entries, founded, voters
 from tests.strategies import at_most, logs

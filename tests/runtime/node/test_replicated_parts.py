@@ -36,11 +36,13 @@ from raft.sessions import Close, Command, Register, encode_request
 from raft.statemachine.replicated.state import CannotApply, request_entry
 from raft.wal.recovered import SnapshotMissing
 from raft.wal.recovery import WalCorrupted
-from shoal.node.server.log_messages import narrate
-from shoal.node.state.expiry import TICK_INTERVAL
-from shoal.node.state.replica import ANSWER_BYTES_MAX, CannotRestore, Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import (
+from shoal.disk.directory_lock import DirectoryInUse
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node.server.log_messages import narrate
+from shoal.runtime.node.state.expiry import TICK_INTERVAL
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX, CannotRestore, Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import (
     Answered,
     Done,
     Gone,
@@ -48,8 +50,6 @@ from shoal.node.wire.responses import (
     Refused,
     Retry,
 )
-from shoal.storage.directory_lock import DirectoryInUse
-from shoal.storage.log_directory import LogDirectory
 from tests.support.log_entries import upkeep_entry
 from tests.support.single_server import ONE, Alone
 
@@ -80,7 +80,7 @@ def test_written_entries_are_read_after_reopening(tmp_path: Path) -> None:
 def test_many_persists_share_one_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = LogDirectory(tmp_path)
     syncs: list[int] = []
-    monkeypatch.setattr("shoal.storage.log_directory.sync_data", syncs.append)
+    monkeypatch.setattr("shoal.disk.log_directory.sync_data", syncs.append)
 
     disk.write([persist(seq, seq, b"x") for seq in range(1, 101)])
 

@@ -7,15 +7,15 @@ import pytest
 
 import shoal
 from raft.sessions import OUTSTANDING_MAX, ClientSession, Register, decode_request
-from shoal.node.client import connection
-from shoal.node.client.client import StoreClient
-from shoal.node.client.connection import ClientConnection
-from shoal.node.client.pending import plain
-from shoal.node.client.request import ClientSessions, Request, Unsent, Write
-from shoal.node.wire.connection import FramedConnection
-from shoal.node.wire.messages import RequestKind, encode_reply
-from shoal.node.wire.messages import decode_request as decode_frame
-from shoal.node.wire.responses import Done, Gone, Opened, Refused, Retry
+from shoal.runtime.node.client import connection
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.connection import ClientConnection
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.client.request import ClientSessions, Request, Unsent, Write
+from shoal.runtime.node.wire.connection import FramedConnection
+from shoal.runtime.node.wire.messages import RequestKind, encode_reply
+from shoal.runtime.node.wire.messages import decode_request as decode_frame
+from shoal.runtime.node.wire.responses import Done, Gone, Opened, Refused, Retry
 
 UNSENT, LOST, DEPOSED = Unsent("refused"), ConnectionError("lost"), Retry("leadership lost")
 
@@ -150,8 +150,8 @@ def test_a_server_opens_another_session_when_one_is_full_and_then_returns_to_the
 
 
 def test_waiting_writes_get_a_new_session_when_the_full_one_has_ended(monkeypatch):
-    monkeypatch.setattr("shoal.node.client.client.SESSIONS_MAX", 1)
-    monkeypatch.setattr("shoal.node.client.backoff.PAUSE", (0, 0))
+    monkeypatch.setattr("shoal.runtime.node.client.client.SESSIONS_MAX", 1)
+    monkeypatch.setattr("shoal.runtime.node.client.backoff.PAUSE", (0, 0))
 
     async def story():
         server = Server()

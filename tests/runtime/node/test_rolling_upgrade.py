@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 import shoal.sync
-from shoal.node.state.versions import VERSIONS
+from shoal.runtime.node.state.versions import VERSIONS
 from tests.manual import ROOT
 from tests.support.ports import free_port
 from tests.support.releases import unpack

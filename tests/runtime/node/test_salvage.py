@@ -9,15 +9,15 @@ import pytest
 
 from raft import Configuration, Entries, HardState, Persist, Snapshot
 from raft.entries import NO_ENTRIES
-from shoal.command.main import main
-from shoal.consul.state.replica import ConsulReplica
+from shoal.disk.log_directory import LogDirectory
 from shoal.errors import CannotStart
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.node.objects import replica as objects
-from shoal.node.recovery import inspect, recover
-from shoal.node.state.replica import Replica
-from shoal.storage.log_directory import LogDirectory
-from shoal.zookeeper.state.replica import ZookeeperReplica
+from shoal.runtime.command.main import main
+from shoal.runtime.node.objects import replica as objects
+from shoal.runtime.node.recovery import inspect, recover
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica
 from tests.support.damage import keys_of, raft_of
 from tests.support.nodes import node, play
 from tests.support.waiting import until

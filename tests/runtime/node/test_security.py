@@ -19,11 +19,11 @@ import shoal
 from kvstore import Get
 from kvstore.codec.codec import encode_command
 from memberlist import Address
-from shoal.net.authority import _authority, _signed_by, _text
-from shoal.net.certificates import FileCertificates, KeyCertificates
-from shoal.node.server import limiter
-from shoal.node.wire.framing import FrameParser
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
+from shoal.base.net.authority import _authority, _signed_by, _text
+from shoal.base.net.certificates import FileCertificates, KeyCertificates
+from shoal.runtime.node.server import limiter
+from shoal.runtime.node.wire.framing import FrameParser
+from shoal.runtime.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 from tests.support.certificates import Authority
 from tests.support.handshake import shake_hands
 from tests.support.metrics import read

@@ -10,7 +10,7 @@ from attrs import evolve
 
 import shoal
 from kvstore import Configure, Put
-from shoal.node.wire.framing import ENTRY_BYTES_MAX
+from shoal.runtime.node.wire.framing import ENTRY_BYTES_MAX
 from tests.support.nodes import CONSENSUS, node, play, where
 
 pytestmark = pytest.mark.real_time

@@ -8,8 +8,8 @@ import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
-from shoal.node.state.pacing import SHARE
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.state.pacing import SHARE
+from shoal.runtime.node.state.replica import Replica
 from tests.support.single_server import Alone
 
 #: The seconds that a piece of a snapshot takes.

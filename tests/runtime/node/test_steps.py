@@ -11,8 +11,8 @@ from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
 from kvstore.watches import events as shared
 from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
-from shoal.node.state import replica, steps
-from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.state import replica, steps
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
 from tests.support.simulated_store import URL, with_servers
 
 pytestmark = pytest.mark.slow
@@ -25,7 +25,7 @@ def longest(monkeypatch):
     """Make steps small and slow; return the most keys that one call of a server has deleted."""
     monkeypatch.setattr(State, "slice_size", 10)
     monkeypatch.setattr(steps, "CHANGES_MAX", 40)
-    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.06)
+    monkeypatch.setattr("shoal.runtime.node.state.replicated_store.STEP_TIME_MIN", 0.06)
     monkeypatch.setattr("shoal.testing.sim.nodes.TIMEOUT_MAX", 600)
     most, sizes = [0], {}
     next_timeout = ReplicatedStore.next_timeout  # a driver calls this after each step
@@ -107,7 +107,9 @@ def test_a_job_that_becomes_due_waits_for_a_large_deletion(longest):
 
 
 def test_no_periodic_task_completes_a_large_deletion(longest, monkeypatch):
-    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", SWEEP_INTERVAL / 30)
+    monkeypatch.setattr(
+        "shoal.runtime.node.state.replicated_store.STEP_TIME_MIN", SWEEP_INTERVAL / 30
+    )
 
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))
@@ -151,7 +153,7 @@ def test_a_watch_reads_each_change_of_a_large_deletion_once(longest, monkeypatch
 
 
 def test_expiry_speeds_up_over_a_long_round_trip(monkeypatch):
-    monkeypatch.setattr("shoal.node.state.expiry.Tick", lambda: kvstore.Tick(20))
+    monkeypatch.setattr("shoal.runtime.node.state.expiry.Tick", lambda: kvstore.Tick(20))
 
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))

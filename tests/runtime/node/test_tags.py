@@ -10,10 +10,10 @@ import memberlist
 import serfevents
 from raft.discovery.bootstrap import BootstrapState
 from raft.discovery.peers import Stage
-from shoal.node.cluster.clone_detection import CloneDetector
-from shoal.node.cluster.machine import NodeMachine, ServerOptions
-from shoal.node.cluster.outputs import SaveBootstrapState
-from shoal.node.cluster.server_tag import TAG, ServerTag, parse_server
+from shoal.runtime.node.cluster.clone_detection import CloneDetector
+from shoal.runtime.node.cluster.machine import NodeMachine, ServerOptions
+from shoal.runtime.node.cluster.outputs import SaveBootstrapState
+from shoal.runtime.node.cluster.server_tag import TAG, ServerTag, parse_server
 
 
 def test_a_server_id_with_invalid_utf8_is_malformed() -> None:

@@ -11,9 +11,9 @@ import pytest
 import raft
 import serfevents
 import shoal
-from shoal.command.main import main
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.revisions import MARGIN
+from shoal.runtime.command.main import main
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.revisions import MARGIN
 from tests.support.admin import _no_signal_handlers, cluster, is_ready, store  # noqa: F401
 from tests.support.nodes import node, play, where
 from tests.support.ports import free_port
@@ -265,7 +265,7 @@ def test_every_server_reports_a_restore_that_has_another_servers_name(tmp_path, 
 
 
 def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
+    monkeypatch.setattr("shoal.runtime.node.client.seed_monitor.INTERVAL", 0.2)
 
     async def story():
         async with AsyncExitStack() as stack:
@@ -289,10 +289,10 @@ def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
 def test_a_client_soon_leaves_an_old_majority_that_still_serves(
     tmp_path, monkeypatch, kind, shares_pool
 ):
-    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
-    monkeypatch.setattr("shoal.member.discovery.SEARCH_INTERVAL", 1e6)
-    monkeypatch.setattr("shoal.remote.shoal.REFRESH", 0.2)
-    monkeypatch.setattr("shoal.remote.shoal.REFRESH_MAX", 1e6)
+    monkeypatch.setattr("shoal.runtime.node.client.seed_monitor.INTERVAL", 0.2)
+    monkeypatch.setattr("shoal.runtime.member.discovery.SEARCH_INTERVAL", 1e6)
+    monkeypatch.setattr("shoal.runtime.remote.shoal.REFRESH", 0.2)
+    monkeypatch.setattr("shoal.runtime.remote.shoal.REFRESH_MAX", 1e6)
 
     async def story():
         async with AsyncExitStack() as stack:
@@ -337,7 +337,7 @@ def test_a_copy_contacts_none_of_the_saved_members(tmp_path, way):
 
 @pytest.mark.parametrize("kind", ["node", "connect"])
 def test_a_running_client_finds_a_recovery_at_a_known_address(tmp_path, kind, monkeypatch):
-    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
+    monkeypatch.setattr("shoal.runtime.node.client.seed_monitor.INTERVAL", 0.2)
 
     async def story():
         async with node("n1", tmp_path) as old, client(kind, at := where(old)) as app:

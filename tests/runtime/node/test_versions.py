@@ -13,10 +13,10 @@ from kvstore import Config, Configure, ConfigureOk, Unsupported, decode_result, 
 from kvstore.commands import ClaimFirst
 from raft.discovery.peers import Stage
 from raft.statemachine.replicated.control import ACTIVATE, control_entry
-from shoal.command.main import main
-from shoal.node.cluster.server_tag import ServerTag, parse_server
-from shoal.node.state import replica, replicated_store
-from shoal.node.state.replica import STORE, Replica
+from shoal.runtime.command.main import main
+from shoal.runtime.node.cluster.server_tag import ServerTag, parse_server
+from shoal.runtime.node.state import replica, replicated_store
+from shoal.runtime.node.state.replica import STORE, Replica
 from tests.support.admin import cluster, is_ready, store
 from tests.support.divergence import corrupt
 from tests.support.nodes import node, play, where
@@ -26,7 +26,7 @@ from tests.support.waiting import until
 
 @pytest.fixture(autouse=True)
 def _no_signal_handlers(monkeypatch):
-    monkeypatch.setattr("shoal.command.store.connection.run", asyncio.run)
+    monkeypatch.setattr("shoal.runtime.command.store.connection.run", asyncio.run)
 
 
 def machine(each):

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.real_time
 def test_a_call_reports_that_no_server_is_known(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("shoal.node.client.client.TOLD_AFTER", 0.05)
+    monkeypatch.setattr("shoal.runtime.node.client.client.TOLD_AFTER", 0.05)
 
     async def story() -> None:
         async with node("web", timeout=0.5) as one:

@@ -9,9 +9,9 @@ from kvstore.config import Config
 from kvstore.store import Store
 from kvstore.watches.values import WatchSpec
 from kvstore.watches.watches import Watches
-from shoal.node.server import watches as watching
-from shoal.node.server.watches import next_response
-from shoal.node.wire.watch_messages import Cursor, WatchResponse
+from shoal.runtime.node.server import watches as watching
+from shoal.runtime.node.server.watches import next_response
+from shoal.runtime.node.wire.watch_messages import Cursor, WatchResponse
 
 
 def heard(store: Store, place: Cursor) -> list[WatchResponse]:

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 import shoal
-from shoal.node.client.store import ShoalBackend
-from shoal.node.objects import messages
-from shoal.node.objects.handle import Caller
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.handle import Caller
 from tests.support.nodes import node, where
 
 

@@ -11,11 +11,11 @@ import pytest
 import raft
 import shoal
 import shoal.sync
-from shoal.node.core import NodeCore
-from shoal.node.objects import handle, messages, replica
-from shoal.node.objects.health import Health
-from shoal.node.objects.manifests import read_manifest
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.objects import handle, messages, replica
+from shoal.runtime.node.objects.health import Health
+from shoal.runtime.node.objects.manifests import read_manifest
+from shoal.runtime.node.wire.messages import RequestKind
 from tests.runtime.objects.shop import (
     NewShop,
     Order,
@@ -186,7 +186,7 @@ def test_a_large_snapshot_reaches_a_new_server_without_an_election(tmp_path, mon
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_snapshots_keep_their_format_until_an_object_is_used(tmp_path, monkeypatch, is_busy):
     if is_busy:  # as if the command arrived during another snapshot
-        monkeypatch.setattr("shoal.node.state.snapshots.Snapshots.is_due", lambda *_: False)
+        monkeypatch.setattr("shoal.runtime.node.state.snapshots.Snapshots.is_due", lambda *_: False)
 
     async def story():
         async with server("n1", tmp_path) as one:

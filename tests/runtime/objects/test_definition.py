@@ -16,13 +16,13 @@ import msgspec
 import pytest
 
 import shoal
-from shoal.node.objects import instance, messages, state_codec
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.instance import Entry, Instance
-from shoal.node.objects.manifests import find_obstacle
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.objects.state_codec import StateCodec, canonical
-from shoal.node.state.replica import CannotRestore
+from shoal.runtime.node.objects import instance, messages, state_codec
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.instance import Entry, Instance
+from shoal.runtime.node.objects.manifests import find_obstacle
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.objects.state_codec import StateCodec, canonical
+from shoal.runtime.node.state.replica import CannotRestore
 from tests.runtime.objects.shop import Order, Shop, caller, request
 from tests.support.objects.copies import copy
 

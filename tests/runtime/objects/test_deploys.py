@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 
 import shoal
-from shoal.node.objects import catch_up
+from shoal.runtime.node.objects import catch_up
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
 from tests.support.objects.editions import Edited, Old

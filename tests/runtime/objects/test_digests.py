@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import shoal
-from shoal.node.readiness import why_not_ready
+from shoal.runtime.node.readiness import why_not_ready
 from shoal.testing.sim.nodes import SimulatedObjects
 from tests.runtime.objects.shop import Shop, eventually
 from tests.runtime.testing.support import simulate

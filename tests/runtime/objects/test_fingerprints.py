@@ -7,8 +7,8 @@ from typing import ClassVar
 import pytest
 
 import shoal
-from shoal.node.objects.definition import Definition, ServerDefinition
-from shoal.node.objects.fingerprints import differ
+from shoal.runtime.node.objects.definition import Definition, ServerDefinition
+from shoal.runtime.node.objects.fingerprints import differ
 
 SOURCE = """
 import shoal

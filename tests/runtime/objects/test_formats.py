@@ -14,12 +14,12 @@ import pytest
 from msgspec.msgpack import encode
 
 import shoal
-from shoal.node.objects import messages
-from shoal.node.objects.contracts import Narrowing, checksum, merge
-from shoal.node.objects.definition import ServerDefinition, define_all
-from shoal.node.objects.instance import Entry, Instance
-from shoal.node.objects.messages import Body
-from shoal.node.objects.schemas import Mismatch, describe, mismatch
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.contracts import Narrowing, checksum, merge
+from shoal.runtime.node.objects.definition import ServerDefinition, define_all
+from shoal.runtime.node.objects.instance import Entry, Instance
+from shoal.runtime.node.objects.messages import Body
+from shoal.runtime.node.objects.schemas import Mismatch, describe, mismatch
 
 pytestmark = pytest.mark.real_time
 

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 import shoal
-from shoal.node.readiness import why_not_ready
+from shoal.runtime.node.readiness import why_not_ready
 from shoal.testing.runner.decorator import Failed, play
 from tests.support.objects.hotel import EDITS, Reference, Release, load
 

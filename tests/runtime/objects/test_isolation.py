@@ -12,8 +12,8 @@ import pytest
 
 import shoal
 from raft.sessions import Command, Register, encode_request
-from shoal.node.objects import definition, messages, workers
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.node.objects import definition, messages, workers
+from shoal.runtime.node.wire.messages import RequestKind
 from shoal.testing.sim.nodes import COMPACT_EVERY, SimulatedObjects
 from tests.runtime.objects.shop import Shop, eventually, request, server
 from tests.runtime.testing.support import simulate

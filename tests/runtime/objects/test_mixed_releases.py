@@ -13,7 +13,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.node.objects import handle
+from shoal.runtime.node.objects import handle
 from tests.manual import ROOT
 from tests.support.objects import hotel
 from tests.support.objects.hotel import EDITS, Reference, Release, load

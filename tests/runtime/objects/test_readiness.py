@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 import shoal
-from shoal.node.objects.housekeeping import Housekeeping
+from shoal.runtime.node.objects.housekeeping import Housekeeping
 from tests.support.objects.editions import Edited, Old
 from tests.support.objects.servers import simulate
 

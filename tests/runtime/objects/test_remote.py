@@ -6,7 +6,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 from tests.runtime.objects.shop import Shop
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

@@ -13,10 +13,10 @@ import pytest
 from msgspec.msgpack import decode
 
 import shoal
-from shoal.node.objects import messages
-from shoal.node.objects.definition import Definition
-from shoal.node.objects.instance import Instance
-from shoal.node.state.limits import RESPONSE_BYTES
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.definition import Definition
+from shoal.runtime.node.objects.instance import Instance
+from shoal.runtime.node.state.limits import RESPONSE_BYTES
 from tests.runtime.objects.shop import eventually
 from tests.runtime.testing.support import simulate
 

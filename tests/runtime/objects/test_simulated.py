@@ -15,7 +15,7 @@ import shoal.sync
 import shoal.testing
 from raft.sessions import Duplicate, Execute, Sessions
 from raft.sessions.requests import read_request
-from shoal.node.objects import handle
+from shoal.runtime.node.objects import handle
 from shoal.testing.runner.decorator import play
 
 HOSTS = ("n1", "n2", "n3")

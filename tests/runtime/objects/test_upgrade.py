@@ -5,11 +5,11 @@ import pytest
 from kvstore import Put, encode_command
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.replicated.state import request_entry
-from shoal.node.objects import messages
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.manifests import IN_USE
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.manifests import IN_USE
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.state.replica import Replica
 from tests.runtime.objects.shop import Shop, request
 
 

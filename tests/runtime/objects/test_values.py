@@ -16,8 +16,8 @@ import msgspec
 import pytest
 
 import shoal
-from shoal.node.objects.definition import Definition
-from shoal.node.objects.state_codec import StateCodec
+from shoal.runtime.node.objects.definition import Definition
+from shoal.runtime.node.objects.state_codec import StateCodec
 from tests.runtime.objects.shop import Order
 from tests.support.objects.copies import copy
 

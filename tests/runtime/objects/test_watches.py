@@ -7,7 +7,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.node.objects import handle, watches
+from shoal.runtime.node.objects import handle, watches
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.objects.shop import Shop, eventually
 from tests.runtime.testing.support import simulate

@@ -1,1 +1,1 @@
-"""Tests of `shoal.parsing`."""
+"""Tests of `shoal.base.parsing`."""

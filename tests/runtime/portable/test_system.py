@@ -14,17 +14,17 @@ import shoal.sync
 import shoal.testing
 from serfevents.records import Clock
 from serfevents.snapshots.snapshot import SIZE_MIN
-from shoal import platforms
+from shoal.base import platforms
+from shoal.disk.directory_lock import DirectoryInUse, DirectoryLock
+from shoal.disk.log_directory import SYNCS_BEFORE_ROOM, Directory
 from shoal.drivers.shared import bind
-from shoal.net.pipes import kill
-from shoal.node import recovery
-from shoal.node.server.store_directory import replacing
-from shoal.process.run import run
-from shoal.serf import files
-from shoal.serf.journal import Journal
-from shoal.serf.snapshots import SnapshotFile
-from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
-from shoal.storage.log_directory import SYNCS_BEFORE_ROOM, Directory
+from shoal.runtime.net.pipes import kill
+from shoal.runtime.node import recovery
+from shoal.runtime.node.server.store_directory import replacing
+from shoal.runtime.process.run import run
+from shoal.runtime.serf import files
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.snapshots import SnapshotFile
 from tests.runtime.portable.helpers import TIMEOUT
 from tests.support.system_calls import check_default_selector, check_power_cuts
 

@@ -1,1 +1,1 @@
-"""Tests of `shoal.process`."""
+"""Tests of `shoal.runtime.process`."""

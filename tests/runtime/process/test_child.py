@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.process import child_process as child
-from shoal.process.child_process import supervise
+from shoal.runtime.process import child_process as child
+from shoal.runtime.process.child_process import supervise
 from tests.support.waiting import until as eventually
 
 pytestmark = pytest.mark.real_time
@@ -99,7 +99,7 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
 @pytest.mark.slow
 def test_a_command_reads_from_the_parents_terminal() -> None:
     script = (
-        "import asyncio, os; from shoal.process.child_process import supervise;"
+        "import asyncio, os; from shoal.runtime.process.child_process import supervise;"
         "line = ['sh', '-c', 'read word; echo got $word; exit 5'];"
         "code = asyncio.run(supervise(line, os.environ));"
         "print('code', code, input())"

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 import shoal
-from shoal.command.kv.parser import add_store
-from shoal.net.addresses import format_address
-from shoal.process.arguments import Parser, add_place
-from shoal.remote.url import parse_url
+from shoal.base.net.addresses import format_address
+from shoal.runtime.command.kv.parser import add_store
+from shoal.runtime.process.arguments import Parser, add_place
+from shoal.runtime.remote.url import parse_url
 from tests.support.ports import free_place
 
 pytestmark = pytest.mark.real_time
@@ -102,7 +102,7 @@ def test_a_url_in_join_points_to_connect(join):
 
 def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "grpc", None)
-    monkeypatch.delitem(sys.modules, "shoal.remote.etcd.grpc_channel", raising=False)
+    monkeypatch.delitem(sys.modules, "shoal.runtime.remote.etcd.grpc_channel", raising=False)
 
     with pytest.raises(ImportError, match=r"pip install '\.\[etcd-client\]'"):
         shoal.connect("etcd://db")
@@ -162,14 +162,14 @@ def test_a_client_does_not_join_and_ends_its_waits_when_it_stops(node):
 
 @pytest.mark.slow
 def test_the_command_line_loads_no_server_and_keeps_a_locks_key(tmp_path):
-    heavy = "shoal.member.core", "shoal.node.core", "grpc"
+    heavy = "shoal.runtime.member.core", "shoal.runtime.node.core", "grpc"
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
         command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv"]
         command += ["--at", format_address(node.address), "lock", "job", "--", "true"]
         loaded = subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
         assert node.keys() == ["job"]
 
-    assert "shoal.remote.shoal" in loaded
+    assert "shoal.runtime.remote.shoal" in loaded
     assert not set(heavy) & set(loaded)
 
 

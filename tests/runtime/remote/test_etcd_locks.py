@@ -8,8 +8,8 @@ import pytest
 import shoal
 from kvstore import Put
 from shoal.coordination.claim import SHORT_LINE
-from shoal.remote.etcd.deletions import EVENTS_MAX
-from shoal.remote.etcd.transport import RpcError
+from shoal.runtime.remote.etcd.deletions import EVENTS_MAX
+from shoal.runtime.remote.etcd.transport import RpcError
 from tests.runtime.testing.support import simulate
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

@@ -8,8 +8,8 @@ import pytest
 import kvstore as kv
 import shoal
 import shoal.etcd.testing
-from shoal.remote.etcd import results
-from shoal.remote.etcd.first_pages import WALK_MAX, FirstPages
+from shoal.runtime.remote.etcd import results
+from shoal.runtime.remote.etcd.first_pages import WALK_MAX, FirstPages
 
 pytestmark = pytest.mark.slow
 

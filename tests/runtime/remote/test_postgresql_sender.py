@@ -6,8 +6,8 @@ import json
 import pytest
 
 import shoal
-from shoal.remote.postgresql.link import Failure
-from shoal.remote.postgresql.sender import Sender
+from shoal.runtime.remote.postgresql.link import Failure
+from shoal.runtime.remote.postgresql.sender import Sender
 
 
 class Database:

@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 import shoal
-from shoal.command.main import main
-from shoal.remote.url import parse_url
+from shoal.runtime.command.main import main
+from shoal.runtime.remote.url import parse_url
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_arguments_that_do_not_apply_are_refused(options):
 def test_a_missing_driver_names_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "psycopg", None)
     for name in ("backend", "connection"):
-        monkeypatch.delitem(sys.modules, f"shoal.remote.postgresql.{name}", raising=False)
+        monkeypatch.delitem(sys.modules, f"shoal.runtime.remote.postgresql.{name}", raising=False)
 
     with pytest.raises(ImportError, match=r"pip install '\.\[postgresql\]'"):
         shoal.connect("postgresql://db")

@@ -8,11 +8,17 @@ import pytest
 
 import shoal
 from serfevents.status import Status
-from shoal.node.server import gateway
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_reply, encode_request
-from shoal.node.wire.responses import Done
-from shoal.node.wire.tunnel import ACCEPTED, PREFIX, encode_tunnel_request
-from shoal.remote import gateways
+from shoal.runtime.node.server import gateway
+from shoal.runtime.node.wire.messages import (
+    Hello,
+    RequestKind,
+    encode_hello,
+    encode_reply,
+    encode_request,
+)
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.node.wire.tunnel import ACCEPTED, PREFIX, encode_tunnel_request
+from shoal.runtime.remote import gateways
 from tests.support.forwarding import forwarded
 
 pytestmark = pytest.mark.slow
@@ -93,7 +99,7 @@ def test_another_cluster_at_the_advertised_address_gets_no_request(tmp_path):
 
 def test_a_gateway_refuses_bad_requests_and_evicts_its_oldest_tunnel(tmp_path, monkeypatch):
     monkeypatch.setattr(gateway, "TUNNELS_MAX", 1)
-    monkeypatch.setattr("shoal.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
+    monkeypatch.setattr("shoal.runtime.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
 
     async def story():
         async with server("n1", tmp_path) as node, AsyncExitStack() as stack:
@@ -168,7 +174,7 @@ def test_a_tunnel_leads_only_to_a_live_server_of_the_cluster(tmp_path, change):
 
 def test_a_bad_request_evicts_no_tunnel(tmp_path, monkeypatch):
     monkeypatch.setattr(gateway, "TUNNELS_MAX", 1)
-    monkeypatch.setattr("shoal.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
+    monkeypatch.setattr("shoal.runtime.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
 
     async def story():
         async with server("n1", tmp_path) as node, AsyncExitStack() as stack:

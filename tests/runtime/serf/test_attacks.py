@@ -8,11 +8,11 @@ import sys
 
 import pytest
 
-from shoal.serf import rpc
-from shoal.serf.journal import LINE_MAX, Journal
-from shoal.serf.process import print_line
-from shoal.serf.rpc import Client, RpcServer
-from shoal.serf.session import REQUEST_SIZE_MAX, STRANGERS_SIZE_MAX, Asked, RpcSession, pack
+from shoal.runtime.serf import rpc
+from shoal.runtime.serf.journal import LINE_MAX, Journal
+from shoal.runtime.serf.process import print_line
+from shoal.runtime.serf.rpc import Client, RpcServer
+from shoal.runtime.serf.session import REQUEST_SIZE_MAX, STRANGERS_SIZE_MAX, Asked, RpcSession, pack
 
 pytestmark = pytest.mark.real_time
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from shoal.serf import files
-from shoal.serf.files import FileError
+from shoal.runtime.serf import files
+from shoal.runtime.serf.files import FileError
 
 KEYS = [bytes(range(16)), bytes(range(32))]
 
@@ -144,7 +144,7 @@ def test_a_new_file_whose_directory_cannot_be_synced_leaves_nothing(
     def fail(path: Path) -> None:
         raise OSError("failed")
 
-    monkeypatch.setattr("shoal.platforms.sync_path", fail)
+    monkeypatch.setattr("shoal.base.platforms.sync_path", fail)
     with pytest.raises(OSError, match="failed"):
         files.replace(tmp_path / "keyring", b"secret")
     assert list(tmp_path.iterdir()) == []

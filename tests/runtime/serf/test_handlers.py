@@ -20,8 +20,8 @@ from serfevents import (
     UnknownQuery,
     UserEventReceived,
 )
-from shoal.serf.event_filters import Filter, Happening, kind_of, parse_filters, title
-from shoal.serf.handlers import (
+from shoal.runtime.serf.event_filters import Filter, Happening, kind_of, parse_filters, title
+from shoal.runtime.serf.handlers import (
     OUTPUT_MAX,
     WAITING_MAX,
     Handlers,
@@ -30,7 +30,7 @@ from shoal.serf.handlers import (
     parse_script,
     standard_input,
 )
-from shoal.serf.journal import KEPT, Journal
+from shoal.runtime.serf.journal import KEPT, Journal
 
 pytestmark = pytest.mark.real_time
 

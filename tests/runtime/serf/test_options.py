@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from attrs import fields
 
-from shoal.serf.event_filters import Filter
-from shoal.serf.handlers import Script
-from shoal.serf.options import HelpWanted, OptionError, Options, doubts, parse, usage
-from shoal.serf.settings import membership_config
+from shoal.runtime.serf.event_filters import Filter
+from shoal.runtime.serf.handlers import Script
+from shoal.runtime.serf.options import HelpWanted, OptionError, Options, doubts, parse, usage
+from shoal.runtime.serf.settings import membership_config
 
 KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 

@@ -17,10 +17,10 @@ import msgpack
 import pytest
 
 from memberlist import parse_address
-from shoal.serf.commands import ENDING_MAX
-from shoal.serf.requests import COMMANDS
-from shoal.serf.rpc import WAITING_MAX, Client
-from shoal.serf.session import RpcSession, pack
+from shoal.runtime.serf.commands import ENDING_MAX
+from shoal.runtime.serf.requests import COMMANDS
+from shoal.runtime.serf.rpc import WAITING_MAX, Client
+from shoal.runtime.serf.session import RpcSession, pack
 from tests.interop.rpc_client import Listener, RpcClient
 from tests.support.ports import free_place
 from tests.support.waiting import wait_until

@@ -20,8 +20,8 @@ from serfevents import (
     Status,
     UserEventReceived,
 )
-from shoal.serf import records
-from shoal.serf.session import (
+from shoal.runtime.serf import records
+from shoal.runtime.serf.session import (
     PENDING_MAX,
     REQUEST_SIZE_MAX,
     Asked,

@@ -12,11 +12,11 @@ import pytest
 
 from serfevents.records import Alive, Clock, EventClock, Leave, NotAlive
 from serfevents.snapshots.snapshot import SIZE_MIN
-from shoal.serf import snapshots
-from shoal.serf.files import FileError
-from shoal.serf.journal import Journal
-from shoal.serf.snapshots import SnapshotFile
-from shoal.storage import serf_snapshot
+from shoal.disk import serf_snapshot
+from shoal.runtime.serf import snapshots
+from shoal.runtime.serf.files import FileError
+from shoal.runtime.serf.journal import Journal
+from shoal.runtime.serf.snapshots import SnapshotFile
 
 pytestmark = pytest.mark.real_time
 

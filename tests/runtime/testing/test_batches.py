@@ -13,8 +13,8 @@ import pytest
 import shoal
 from kvstore.testing import Read, Recorder, Registers, Write, check
 from raft import Role
-from shoal.node.client import batch
-from shoal.node.client.batch import Batch
+from shoal.runtime.node.client import batch
+from shoal.runtime.node.client.batch import Batch
 from shoal.testing.runner.decorator import Failed
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.testing.support import simulate

@@ -14,8 +14,7 @@ import pytest
 
 import shoal
 from raft import Entries, HardState, Persist
-from shoal.disk import LogDirectory
-from shoal.storage import directory_lock
+from shoal.disk import LogDirectory, directory_lock
 from shoal.testing.sim.fault_plan import Fault
 from shoal.testing.sim.process import outside
 from tests.runtime.testing.support import simulate, story

@@ -16,15 +16,15 @@ from attrs import evolve, frozen
 import shoal
 from raft import Persist
 from shoal.coordination.lease import RENEWALS, LeasePool
-from shoal.node import recovery
-from shoal.node.admin.backup_file import FORMAT, Header
-from shoal.node.cluster import affinity, machine
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.revisions import MARGIN
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.store_directory import open_store
-from shoal.node.state.replica import Replica
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node import recovery
+from shoal.runtime.node.admin.backup_file import FORMAT, Header
+from shoal.runtime.node.cluster import affinity, machine
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.revisions import MARGIN
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.store_directory import open_store
+from shoal.runtime.node.state.replica import Replica
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import KINDS
 from shoal.testing.sim.host import Directory

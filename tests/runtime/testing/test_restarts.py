@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import shoal
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.state.replica import Replica
 from shoal.testing.sim import host
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.testing.support import simulate

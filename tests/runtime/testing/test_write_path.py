@@ -10,14 +10,14 @@ import pytest
 
 import shoal
 from raft.sessions import Sessions
-from shoal.node.client.client import StoreClient
-from shoal.node.client.connection import ClientConnection
-from shoal.node.client.local import LocalClient
-from shoal.node.client.request import Request, Write
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.peers import PeerConnection
-from shoal.node.server.server import StoreServer
-from shoal.node.wire.responses import Gone
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.connection import ClientConnection
+from shoal.runtime.node.client.local import LocalClient
+from shoal.runtime.node.client.request import Request, Write
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.server.peers import PeerConnection
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.wire.responses import Gone
 from shoal.testing.runner.decorator import Failed
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.testing.support import simulate

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from shoal import Node
+from shoal.runtime.visualise.scenarios import SCENARIOS, shoot
 from shoal.testing import Cluster, faults
 from shoal.visualise import page
-from shoal.visualise.scenarios import SCENARIOS, shoot
 from tests.support.browser import CHROMIUM, Browser, browser
 from tests.support.failing_run import fail
 

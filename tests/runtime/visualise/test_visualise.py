@@ -17,7 +17,9 @@ import serfevents
 from memberlist.testing import Cluster as Membership
 from raft.testing import Cluster, InvariantBroken
 from serfevents.testing import Cluster as Events
-from shoal.command.main import main
+from shoal.runtime.command.main import main
+from shoal.runtime.visualise.scenarios import SCENARIOS, shoot
+from shoal.runtime.visualise.sentences import explain
 from shoal.visualise import (
     Film,
     RecordError,
@@ -28,8 +30,6 @@ from shoal.visualise import (
     recorded,
     write_record,
 )
-from shoal.visualise.scenarios import SCENARIOS, shoot
-from shoal.visualise.sentences import explain
 from tests.support.failing_run import fail
 from tests.support.nodes import node, play, where
 
@@ -276,7 +276,7 @@ def test_a_full_disk_ends_the_records_and_not_the_node(
     def refuse(file: object, record: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("shoal.visualise.nodes.write_record", refuse)
+    monkeypatch.setattr("shoal.runtime.visualise.nodes.write_record", refuse)
 
     async def story() -> None:
         async with node("n1", tmp_path) as server:

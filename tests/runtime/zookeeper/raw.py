@@ -5,8 +5,14 @@ from __future__ import annotations
 import socket
 import struct
 
-from shoal.zookeeper.wire.jute import Reader, pack_buffer, pack_int, pack_text, pack_vector
-from shoal.zookeeper.wire.requests import LAST_PART, Op
+from shoal.runtime.servers.zookeeper.wire.jute import (
+    Reader,
+    pack_buffer,
+    pack_int,
+    pack_text,
+    pack_vector,
+)
+from shoal.runtime.servers.zookeeper.wire.requests import LAST_PART, Op
 from tests.support.waiting import wait_until
 
 #: Seconds to wait for something that must happen: a bound for a hang, not a measurement.

@@ -7,9 +7,9 @@ from itertools import product
 import pytest
 
 import shoal.zookeeper
-from shoal.zookeeper.state.access import digest_of
-from shoal.zookeeper.wire.jute import Reader, pack_int, pack_text
-from shoal.zookeeper.wire.requests import Op, read_acl
+from shoal.runtime.servers.zookeeper.state.access import digest_of
+from shoal.runtime.servers.zookeeper.wire.jute import Reader, pack_int, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op, read_acl
 from tests.interop.conftest import required
 from tests.interop.servers import JAVA, ZooKeeper
 from tests.runtime.zookeeper.raw import (

@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.zookeeper.clients.authentication import Authentication
-from shoal.zookeeper.settings import make_settings
-from shoal.zookeeper.state.access import SUPER, digest_of
+from shoal.runtime.servers.zookeeper.clients.authentication import Authentication
+from shoal.runtime.servers.zookeeper.settings import make_settings
+from shoal.runtime.servers.zookeeper.state.access import SUPER, digest_of
 
 
 @pytest.mark.parametrize(

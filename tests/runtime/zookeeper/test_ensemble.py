@@ -12,8 +12,8 @@ import pytest
 from kazoo.client import KazooClient
 
 from shoal.errors import CannotStart
-from shoal.zookeeper.serving import Server
-from shoal.zookeeper.settings import ConfigurationError, make_settings
+from shoal.runtime.servers.zookeeper.serving import Server
+from shoal.runtime.servers.zookeeper.settings import ConfigurationError, make_settings
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
 from tests.support.store_versions import support_up_to

@@ -6,10 +6,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from shoal.zookeeper.clients import freshness
-from shoal.zookeeper.clients.freshness import ENTRIES_MAX, SIZE_MAX, Freshness
-from shoal.zookeeper.wire.jute import pack_text
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.servers.zookeeper.clients import freshness
+from shoal.runtime.servers.zookeeper.clients.freshness import ENTRIES_MAX, SIZE_MAX, Freshness
+from shoal.runtime.servers.zookeeper.wire.jute import pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import create, read, set_data
 from tests.support.zookeeper.serving import serving
 

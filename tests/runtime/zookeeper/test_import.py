@@ -12,11 +12,21 @@ from random import Random
 import pytest
 
 import shoal.zookeeper
-from shoal.command.main import main
 from shoal.errors import CannotStart
-from shoal.zookeeper.originals.files import NotReadable, find_files, read_directories
-from shoal.zookeeper.wire.jute import Reader, pack_buffer, pack_int, pack_long, pack_text
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.command.main import main
+from shoal.runtime.servers.zookeeper.originals.files import (
+    NotReadable,
+    find_files,
+    read_directories,
+)
+from shoal.runtime.servers.zookeeper.wire.jute import (
+    Reader,
+    pack_buffer,
+    pack_int,
+    pack_long,
+    pack_text,
+)
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.interop.conftest import required
 from tests.interop.servers import JAVA, ZooKeeper
 from tests.runtime.zookeeper.raw import (

@@ -10,9 +10,9 @@ from random import Random
 import pytest
 from kazoo.client import KazooClient
 
+from shoal.runtime.servers.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from shoal.zookeeper import RunningServer
-from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
-from shoal.zookeeper.wire.requests import Op
 from tests.fuzz.zookeeper import requests
 from tests.fuzz.zookeeper import server as open_reader
 from tests.support.in_process import in_process

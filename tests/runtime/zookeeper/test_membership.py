@@ -10,8 +10,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from shoal.command.main import main
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.command.main import main
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import (
     Client,
     connect,

@@ -12,9 +12,9 @@ import pytest
 
 import shoal.zookeeper
 from shoal.errors import CannotStart
-from shoal.zookeeper.state.access import digest_of
-from shoal.zookeeper.wire.jute import pack_int, pack_text
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.servers.zookeeper.state.access import digest_of
+from shoal.runtime.servers.zookeeper.wire.jute import pack_int, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import (
     Client,
     acl,

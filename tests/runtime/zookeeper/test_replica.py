@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgpack
 
 from kvstore.dialects.zookeeper.values import Code
-from shoal.zookeeper.state import replica as kinds
-from shoal.zookeeper.state.access import FORMER_X509
-from shoal.zookeeper.state.replica import ZookeeperReplica
+from shoal.runtime.servers.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.state.access import FORMER_X509
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica
 from tests.runtime.zookeeper.raw import acl, create, delete, multi, set_data
 from tests.support.zookeeper.replica import restored, run, upgraded, write
 

@@ -10,13 +10,13 @@ import pytest
 from kvstore.dialects.zookeeper import server
 from kvstore.dialects.zookeeper.values import Code, ZookeeperError
 from kvstore.store import Store
-from shoal.zookeeper.state import replica as kinds
-from shoal.zookeeper.state import response_cache
-from shoal.zookeeper.state.access import SUPER
-from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.state.response_cache import ResponseCache
-from shoal.zookeeper.wire.jute import Reader
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.servers.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.state import response_cache
+from shoal.runtime.servers.zookeeper.state.access import SUPER
+from shoal.runtime.servers.zookeeper.state.reads import READS, Asker
+from shoal.runtime.servers.zookeeper.state.response_cache import ResponseCache
+from shoal.runtime.servers.zookeeper.wire.jute import Reader
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import acl, create, read, set_acl, set_data
 from tests.support.zookeeper.replica import run, upgraded, write
 from tests.support.zookeeper.requests import PATHS, random_request

@@ -22,8 +22,8 @@ from kazoo.exceptions import (
 )
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
+from shoal.runtime.servers.zookeeper.clients import sessions
 from shoal.zookeeper import RunningServer
-from shoal.zookeeper.clients import sessions
 from tests.support.in_process import in_process
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until

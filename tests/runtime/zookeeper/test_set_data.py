@@ -11,7 +11,7 @@ from kvstore.dialects.zookeeper import Zookeeper, nodes
 from kvstore.dialects.zookeeper.values import AddWatchMode
 from kvstore.state.ordered import OrderedKeys
 from kvstore.store import Store
-from shoal.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.state import replica as kinds
 from tests.runtime.zookeeper.raw import create, set_data
 from tests.support.zookeeper.replica import run, upgraded, write
 from tests.support.zookeeper.requests import random_request

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.zookeeper.configuration.table import SETTINGS, Treatment, find_setting
-from shoal.zookeeper.configuration.values import Values, read_properties
-from shoal.zookeeper.settings import (
+from shoal.runtime.servers.zookeeper.configuration.table import SETTINGS, Treatment, find_setting
+from shoal.runtime.servers.zookeeper.configuration.values import Values, read_properties
+from shoal.runtime.servers.zookeeper.settings import (
     ConfigurationError,
     Member,
     Settings,

@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 
 import shoal.zookeeper
 from shoal.errors import CannotStart
-from shoal.zookeeper.clients.authentication import principal
-from shoal.zookeeper.settings import make_settings
+from shoal.runtime.servers.zookeeper.clients.authentication import principal
+from shoal.runtime.servers.zookeeper.settings import make_settings
 from tests.interop.conftest import required
 from tests.runtime.zookeeper.raw import Client, acl, create
 from tests.support.certificates import Authority

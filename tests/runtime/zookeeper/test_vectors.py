@@ -19,8 +19,8 @@ import pytest
 
 from kvstore.commands import Noop
 from kvstore.dialects.zookeeper.values import Code, ZookeeperError
-from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.state.replica import (
+from shoal.runtime.servers.zookeeper.state.reads import READS, Asker
+from shoal.runtime.servers.zookeeper.state.replica import (
     CLOSE,
     CONFIGURE,
     OPEN,
@@ -28,8 +28,8 @@ from shoal.zookeeper.state.replica import (
     ZookeeperReplica,
     encode_request,
 )
-from shoal.zookeeper.wire.jute import Reader
-from shoal.zookeeper.wire.requests import CHANGES, CREATES, Op
+from shoal.runtime.servers.zookeeper.wire.jute import Reader
+from shoal.runtime.servers.zookeeper.wire.requests import CHANGES, CREATES, Op
 from tests.runtime.zookeeper.packets import op_of, packed, unpacked
 
 pytestmark = pytest.mark.real_time

@@ -12,11 +12,11 @@ import pytest
 
 from kvstore.dialects.zookeeper.values import Code
 from shoal.errors import NotRunning
-from shoal.node.state.replica import CannotRestore
-from shoal.zookeeper.clients import sessions, writes
-from shoal.zookeeper.state import replica as kinds
-from shoal.zookeeper.wire.jute import Reader, pack_text
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.node.state.replica import CannotRestore
+from shoal.runtime.servers.zookeeper.clients import sessions, writes
+from shoal.runtime.servers.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.wire.jute import Reader, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import create, read, set_data
 from tests.support.waiting import until
 from tests.support.zookeeper.replica import restored, run, upgraded
@@ -38,7 +38,7 @@ EVENT = -1
 def test_simultaneous_writes_share_a_log_entry_if_all_servers_support_batches(
     tmp_path, monkeypatch, version, size, expected
 ):
-    monkeypatch.setattr("shoal.node.admission.WINDOW_MIN", 4 << 20)  # admit all at once
+    monkeypatch.setattr("shoal.runtime.node.admission.WINDOW_MIN", 4 << 20)  # admit all at once
     monkeypatch.setattr(sessions, "FORMAT", version)
 
     async def main():

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 
 import shoal
-from shoal.node.client.store import ShoalBackend
+from shoal.runtime.node.client.store import ShoalBackend
 from tests.support.simulated_store import URL, with_servers
 
 pytestmark = pytest.mark.slow

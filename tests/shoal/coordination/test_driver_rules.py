@@ -12,7 +12,7 @@ from contextlib import suppress
 import pytest
 
 import shoal
-from shoal import timeouts
+from shoal.base import timeouts
 from tests.support.driver_recipes import errors, on_followers
 from tests.support.recipes import started
 

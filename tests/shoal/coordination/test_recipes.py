@@ -19,7 +19,7 @@ from kvstore import Compact, Config, Put
 from shoal import txn
 from shoal.coordination import claim, key_lock
 from shoal.coordination.lease import Lease
-from shoal.node.client.store import ShoalBackend
+from shoal.runtime.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
 from tests.support.recipes import client, record, simulated, started
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 import shoal.sync
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
 
 pytestmark = pytest.mark.slow
 

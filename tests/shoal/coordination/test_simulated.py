@@ -17,8 +17,8 @@ import shoal
 import shoal.testing
 from kvstore import Get, Put
 from shoal.coordination import api, barrier, claim, queue, registration, view
-from shoal.member import ring
-from shoal.node.client.store import ShoalBackend
+from shoal.runtime.member import ring
+from shoal.runtime.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
 from tests.support.driver_recipes import coordinator_on_host
 

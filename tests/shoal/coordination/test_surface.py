@@ -12,9 +12,9 @@ import raft
 import shoal
 import shoal.sync
 from kvstore import Get
-from shoal.member.core import MemberCore
-from shoal.node.core import NodeCore
-from shoal.node.settings import NodeSettings
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.settings import NodeSettings
 
 pytestmark = pytest.mark.real_time
 

@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from shoal.base.platforms import next_descriptor
 from shoal.drivers.asyncio_driver import Driver
 from shoal.metrics import serve
-from shoal.platforms import next_descriptor
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 from tests.support.ports import free_address
@@ -81,7 +81,7 @@ def test_a_connection_waits_for_a_free_descriptor_with_one_warning(
                 await until(lambda number=number: len(accepted()) == number)
 
     attempts = []
-    monkeypatch.setattr("shoal.net.listeners.next_descriptor", count)
+    monkeypatch.setattr("shoal.base.net.listeners.next_descriptor", count)
     with ExitStack() as peers:
         run(main())
 

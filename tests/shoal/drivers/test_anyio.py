@@ -11,7 +11,7 @@ import kvstore as kv
 import shoal
 from raft import Config
 from raft.statemachine import MemoryStorage, Settings
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.disk import LogDirectory
 from shoal.drivers import CallTransport, GossipDiscovery, GroupsDriver, RaftClient, RaftDriver
 from shoal.drivers.asyncio_driver import Driver

@@ -11,7 +11,7 @@ import pytest
 
 from memberlist import CloseStream, SendStream
 from shoal.drivers.asyncio_driver import Driver
-from shoal.serf.rpc import RpcServer
+from shoal.runtime.serf.rpc import RpcServer
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 

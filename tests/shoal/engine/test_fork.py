@@ -5,7 +5,7 @@ import pickle
 
 import pytest
 
-from shoal.engine import fork
+from shoal.base.engine import fork
 
 
 class Owner(fork.ProcessBound):

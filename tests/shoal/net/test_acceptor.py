@@ -11,10 +11,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from shoal import platforms
-from shoal.net import listeners
-from shoal.net.listeners import Acceptor, Listeners
-from shoal.net.sockets import tcp_listener, unix_listener
+from shoal.base import platforms
+from shoal.base.net import listeners
+from shoal.base.net.listeners import Acceptor, Listeners
+from shoal.base.net.sockets import tcp_listener, unix_listener
 from tests.support.certificates import Authority
 from tests.support.loops import on_both_loops
 from tests.support.tcp_transports import until

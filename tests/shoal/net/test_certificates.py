@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from memberlist import Keyring
-from shoal.net.certificates import ClientCertificates, KeyCertificates, Pair, read_tls
+from shoal.base.net.certificates import ClientCertificates, KeyCertificates, Pair, read_tls
 from tests.support.certificates import Authority
 
 OLD, NEW = b"o" * 32, b"n" * 32

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.net.sockets import tcp_socket, unix_listener
+from shoal.base.net.sockets import tcp_socket, unix_listener
 
 
 @pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")

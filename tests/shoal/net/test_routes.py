@@ -6,7 +6,7 @@ from socket import AF_INET, AF_INET6, AddressFamily
 
 import pytest
 
-from shoal.net import local_address as routes
+from shoal.runtime.net import local_address as routes
 
 pytestmark = pytest.mark.real_time
 

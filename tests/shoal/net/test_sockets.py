@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 import shoal
+from shoal.base.net.sockets import tcp_connection, tcp_listener
 from shoal.drivers.shared import bind as bind_gossip
-from shoal.frontend.server import bind
-from shoal.net.sockets import tcp_connection, tcp_listener
+from shoal.runtime.servers.common.server import bind
 
 pytestmark = pytest.mark.real_time
 

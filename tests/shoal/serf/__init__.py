@@ -1,1 +1,1 @@
-"""Tests of `shoal.serf`."""
+"""Tests of `shoal.runtime.serf`."""

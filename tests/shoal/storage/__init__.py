@@ -1,1 +1,1 @@
-"""Tests of `shoal.storage`."""
+"""Tests of `shoal.disk`."""

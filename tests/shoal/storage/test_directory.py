@@ -6,10 +6,9 @@ from contextlib import closing
 import pytest
 
 import shoal
-from shoal import platforms
-from shoal.disk import Directory, LogDirectory
-from shoal.storage import log_directory
-from shoal.storage.log_directory import ROOM_BYTES
+from shoal.base import platforms
+from shoal.disk import Directory, LogDirectory, log_directory
+from shoal.disk.log_directory import ROOM_BYTES
 
 
 @pytest.mark.parametrize(

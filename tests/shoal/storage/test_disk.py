@@ -17,7 +17,7 @@ from raft.testing import STORAGE_CHECKS, SimulatedDisk, check_crashes
 from raft.testing.storage_checks import Open, PersistModel
 from raft.wal import WalStorage
 from raft.wal.files import Files
-from shoal.storage.log_directory import ROOM_BYTES, SYNCS_BEFORE_ROOM, Directory, LogDirectory
+from shoal.disk.log_directory import ROOM_BYTES, SYNCS_BEFORE_ROOM, Directory, LogDirectory
 
 #: Zeros behind a simulated log.
 ROOM = 700
@@ -53,7 +53,7 @@ class Power:
                 self.contents[path.stat().st_ino] = path.read_bytes()
 
         monkeypatch.setattr(os, "fsync", synced)
-        monkeypatch.setattr("shoal.storage.log_directory.sync_data", synced)
+        monkeypatch.setattr("shoal.disk.log_directory.sync_data", synced)
 
     def cut(self) -> Path:
         """Return a copy with nothing but what was synced."""
@@ -88,14 +88,14 @@ def test_written_entries_survive_a_power_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     """With room behind the end of files, which is used up now and then."""
-    monkeypatch.setattr("shoal.storage.log_directory.SYNCS_BEFORE_ROOM", 2)
-    monkeypatch.setattr("shoal.storage.log_directory.ROOM_BYTES", 200)
+    monkeypatch.setattr("shoal.disk.log_directory.SYNCS_BEFORE_ROOM", 2)
+    monkeypatch.setattr("shoal.disk.log_directory.ROOM_BYTES", 200)
 
     assert lives_through_power_cuts(tmp_path / "log", monkeypatch, seed)
 
 
 def test_a_power_cut_loses_unsynced_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("shoal.storage.log_directory.Directory.sync", lambda self, name: None)
+    monkeypatch.setattr("shoal.disk.log_directory.Directory.sync", lambda self, name: None)
 
     assert not lives_through_power_cuts(tmp_path / "log", monkeypatch, 1)
 

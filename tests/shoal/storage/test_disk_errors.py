@@ -138,8 +138,8 @@ class Groups(Log):
 @pytest.fixture
 def new_disk(tmp_path, monkeypatch):
     """A context manager for an empty disk, which is in memory if possible."""
-    monkeypatch.setattr("shoal.storage.log_directory.SYNCS_BEFORE_ROOM", 2)
-    monkeypatch.setattr("shoal.storage.log_directory.ROOM_BYTES", 200)
+    monkeypatch.setattr("shoal.disk.log_directory.SYNCS_BEFORE_ROOM", 2)
+    monkeypatch.setattr("shoal.disk.log_directory.ROOM_BYTES", 200)
     memory = Path("/dev/shm")
 
     @contextmanager

@@ -9,9 +9,8 @@ from contextlib import closing
 
 import pytest
 
-from shoal import platforms
-from shoal.disk import Directory, DirectoryInUse, LogDirectory
-from shoal.storage import directory_lock, log_directory
+from shoal.base import platforms
+from shoal.disk import Directory, DirectoryInUse, LogDirectory, directory_lock, log_directory
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs flock and fork")
 

@@ -20,13 +20,13 @@ import pytest
 import kvstore as kv
 import shoal.sync
 from raft.statemachine import Settings
+from shoal.base.engine import fork
+from shoal.base.engine.latch import Latch
+from shoal.base.engine.thread import ThreadEngine
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.drain import Drain
 from shoal.disk import LogDirectory
 from shoal.drivers import RaftDriver
-from shoal.engine import fork
-from shoal.engine.latch import Latch
-from shoal.engine.thread import ThreadEngine
 from shoal.metrics import Distribution
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]

@@ -22,7 +22,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from shoal.etcd.command import run_command
+from shoal.runtime.servers.etcd.command import run_command
 
 
 def import_database(directory: Path) -> None:

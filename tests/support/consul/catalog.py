@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.consul.state.reader import Found
-from shoal.consul.state.tree import Record
-from shoal.consul.web.reply import Reply
+from shoal.runtime.servers.consul.state.reader import Found
+from shoal.runtime.servers.consul.state.tree import Record
+from shoal.runtime.servers.consul.web.reply import Reply
 
 
 def described_query(id_: str, name: str, template: str = "") -> Record:

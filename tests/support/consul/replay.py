@@ -9,9 +9,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.settings import Settings
 from shoal.consul.testing import Server, running
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.settings import Settings
 from tests.runtime.consul.recorded import recording
 from tests.support.ports import free_port
 

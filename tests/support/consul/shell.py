@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from shoal.consul.command.main import run
+from shoal.runtime.servers.consul.command.main import run
 
 
 class Shell:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.consul.state import keys
+from shoal.runtime.servers.consul.state import keys
 from tests.runtime.consul.replica import State
 
 

@@ -1,6 +1,6 @@
 """Copies of a class, as another release defines it."""
 
-from shoal.node.objects.state_codec import StateCodec
+from shoal.runtime.node.objects.state_codec import StateCodec
 
 
 def copy(value, cls=None):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgpack
 
-from shoal.zookeeper.state import replica as kinds
-from shoal.zookeeper.state.replica import ZookeeperReplica, encode_request
+from shoal.runtime.servers.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica, encode_request
 
 
 def run(replica, kind, *fields):

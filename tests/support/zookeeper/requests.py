@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
-from shoal.zookeeper.wire.requests import Op
+from shoal.runtime.servers.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import acl, create, delete, multi, set_acl, set_data
 
 PATHS = ("/", "/a", "/a", "/a/b", "/c", "/c/", "/a//", "", "/zookeeper/config")

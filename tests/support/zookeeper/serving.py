@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 
 import msgpack
 
-from shoal.zookeeper.clients.connection import Connection
-from shoal.zookeeper.serving import Server
-from shoal.zookeeper.settings import make_settings
-from shoal.zookeeper.state import replica as kinds
-from shoal.zookeeper.wire.jute import Reader, pack_buffer, pack_int
+from shoal.runtime.servers.zookeeper.clients.connection import Connection
+from shoal.runtime.servers.zookeeper.serving import Server
+from shoal.runtime.servers.zookeeper.settings import make_settings
+from shoal.runtime.servers.zookeeper.state import replica as kinds
+from shoal.runtime.servers.zookeeper.wire.jute import Reader, pack_buffer, pack_int
 from tests.support.waiting import until
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 import zlib
 
-from shoal.zookeeper.wire.jute import pack_buffer, pack_long, pack_text
+from shoal.runtime.servers.zookeeper.wire.jute import pack_buffer, pack_long, pack_text
 from tests.runtime.zookeeper.raw import (
     acl,
 )

@@ -9,7 +9,10 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
 
-from shoal.command.kv.output import (
+from shoal.base.parsing.text import printable
+from shoal.coordination.contenders import contenders
+from shoal.coordination.errors import Conflict
+from shoal.runtime.command.kv.output import (
     print_contenders,
     print_deleted,
     print_entries,
@@ -17,12 +20,9 @@ from shoal.command.kv.output import (
     print_value,
     shown,
 )
-from shoal.coordination.contenders import contenders
-from shoal.coordination.errors import Conflict
-from shoal.parsing.text import printable
-from shoal.process.child_process import supervise
-from shoal.process.run import ended_with_its_reader, report_if_slow, run
-from shoal.remote.client import Client, connect
+from shoal.runtime.process.child_process import supervise
+from shoal.runtime.process.run import ended_with_its_reader, report_if_slow, run
+from shoal.runtime.remote.client import Client, connect
 
 Work: TypeAlias = Callable[[Client, argparse.Namespace], Coroutine[Any, Any, int]]
 
@@ -144,14 +144,14 @@ async def holders(store: Client, options: argparse.Namespace) -> int:
 
 async def export(store: Client, options: argparse.Namespace) -> int:
     """Print keys as JSON."""
-    from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
+    from shoal.runtime.command.kv import backup  # noqa: PLC0415 - the other commands start faster
 
     return await backup.export(store, options)
 
 
 async def import_(store: Client, options: argparse.Namespace) -> int:
     """Write the keys from the output of `shoal kv export` to the store."""
-    from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
+    from shoal.runtime.command.kv import backup  # noqa: PLC0415 - the other commands start faster
 
     return await backup.import_(store, options)
 

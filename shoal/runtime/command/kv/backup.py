@@ -37,13 +37,13 @@ from kvstore.durations import seconds
 from kvstore.entry import Entry
 from kvstore.refusals import Refusal
 from kvstore.results import PutOk, TxnOk
+from shoal.base.parsing.text import printable
 from shoal.coordination.arguments import lifetime
 from shoal.errors import Refused
-from shoal.node.objects.manifests import IN_USE
-from shoal.parsing.text import printable
-from shoal.process.run import report_if_slow
-from shoal.process.terminal import Progress
-from shoal.remote.client import Client
+from shoal.runtime.node.objects.manifests import IN_USE
+from shoal.runtime.process.run import report_if_slow
+from shoal.runtime.process.terminal import Progress
+from shoal.runtime.remote.client import Client
 
 #: The number of keys that are written concurrently.
 AT_ONCE = 32

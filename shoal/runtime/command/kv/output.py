@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from shoal.parsing.text import printable
-from shoal.process.terminal import table, terminal_width
+from shoal.base.parsing.text import printable
+from shoal.runtime.process.terminal import table, terminal_width
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

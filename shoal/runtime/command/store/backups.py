@@ -11,16 +11,16 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO
 
-from shoal.command.store.cluster import mebibytes
-from shoal.command.store.connection import add_cluster, operate
+from shoal.base.parsing.text import printable
+from shoal.base.platforms import sync_file, sync_path
 from shoal.coordination.errors import NoAnswer
 from shoal.errors import Refused
-from shoal.node import recovery
-from shoal.node.admin.backup_file import Header, read_backup
-from shoal.parsing.text import printable
-from shoal.platforms import sync_file, sync_path
-from shoal.process.arguments import Parser, text
-from shoal.process.terminal import Progress
+from shoal.runtime.command.store.cluster import mebibytes
+from shoal.runtime.command.store.connection import add_cluster, operate
+from shoal.runtime.node import recovery
+from shoal.runtime.node.admin.backup_file import Header, read_backup
+from shoal.runtime.process.arguments import Parser, text
+from shoal.runtime.process.terminal import Progress
 
 
 def backup(parser: Parser, arguments: Sequence[str]) -> int:

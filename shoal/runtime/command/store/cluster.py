@@ -8,11 +8,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from shoal.command.store.connection import add_cluster, operate
-from shoal.node.admin.messages import Overview, ServerStatus
-from shoal.parsing.text import printable
-from shoal.process.arguments import Parser, utf8
-from shoal.process.terminal import table, terminal_width
+from shoal.base.parsing.text import printable
+from shoal.runtime.command.store.connection import add_cluster, operate
+from shoal.runtime.node.admin.messages import Overview, ServerStatus
+from shoal.runtime.process.arguments import Parser, utf8
+from shoal.runtime.process.terminal import table, terminal_width
 
 
 def status(parser: Parser, arguments: Sequence[str]) -> int:

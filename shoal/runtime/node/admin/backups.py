@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from typing import Final
 
 from raft import Snapshot
-from shoal.engine.release import release
+from shoal.base.engine.release import release
 from shoal.errors import Refused
-from shoal.node.admin.backup_file import FORMAT, Header
-from shoal.node.admin.errors import TryAgain
+from shoal.runtime.node.admin.backup_file import FORMAT, Header
+from shoal.runtime.node.admin.errors import TryAgain
 
 #: The size of the parts in which a snapshot is downloaded.
 PART_BYTES: Final = 512 << 10

@@ -12,12 +12,12 @@ from uuid import uuid4
 import msgspec
 
 from raft.discovery.peers import server_name
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import Refused, ShoalError
-from shoal.node.admin.backup_file import BackupWriter, Header
-from shoal.node.admin.errors import TryAgain
-from shoal.node.admin.messages import (
+from shoal.runtime.node.admin.backup_file import BackupWriter, Header
+from shoal.runtime.node.admin.errors import TryAgain
+from shoal.runtime.node.admin.messages import (
     ANY,
     LEADER,
     PREFIX,
@@ -34,14 +34,14 @@ from shoal.node.admin.messages import (
     Transfer,
     encode_request,
 )
-from shoal.node.client.client import data_of
-from shoal.node.client.pending import plain
-from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Retry
+from shoal.runtime.node.client.client import data_of
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.wire.framing import WireError
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Retry
 
 if TYPE_CHECKING:
-    from shoal.node.client.client import StoreClient
+    from shoal.runtime.node.client.client import StoreClient
 
 _T = TypeVar("_T")
 

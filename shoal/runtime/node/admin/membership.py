@@ -14,11 +14,11 @@ from raft.discovery.roster import keeps_quorum
 from serfevents import SerfEventsError
 from serfevents.status import Status
 from shoal.errors import Refused
-from shoal.node.admin.errors import TryAgain
-from shoal.node.admin.overview import followers
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.removals import is_removed, record_removal, removed_servers
-from shoal.node.server.server import StoreServer
+from shoal.runtime.node.admin.errors import TryAgain
+from shoal.runtime.node.admin.overview import followers
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.cluster.removals import is_removed, record_removal, removed_servers
+from shoal.runtime.node.server.server import StoreServer
 
 #: The number of election timeouts for which a command waits for each of its steps.
 STEP_TIMEOUTS: Final = 3

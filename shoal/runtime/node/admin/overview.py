@@ -8,11 +8,11 @@ from msgspec import structs
 
 from raft import Status
 from raft.discovery.peers import server_name
+from shoal.base.net.addresses import format_address
 from shoal.metrics import Family, gauge
-from shoal.net.addresses import format_address
-from shoal.node.admin.messages import Follower, Overview, Report, ServerStatus
-from shoal.node.cluster.lineage import relation
-from shoal.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.admin.messages import Follower, Overview, Report, ServerStatus
+from shoal.runtime.node.cluster.lineage import relation
+from shoal.runtime.node.cluster.server_tag import ServerInfo
 
 
 def followers(status: Status, within: float) -> dict[str, Follower]:

@@ -12,26 +12,26 @@ from msgspec.structs import replace
 
 from raft import Role, Snapshot
 from raft.discovery.peers import Stage, server_name
-from shoal import timeouts
-from shoal.engine.release import release
+from shoal.base import timeouts
+from shoal.base.engine.release import release
 from shoal.errors import Refused
 from shoal.metrics import Family, gauge
-from shoal.node.admin import messages
-from shoal.node.admin.backup_file import Header
-from shoal.node.admin.backups import Backups
-from shoal.node.admin.client import AdminClient
-from shoal.node.admin.errors import TryAgain
-from shoal.node.admin.membership import LeaderCommands
-from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
-from shoal.node.admin.overview import combine, followers, foreign_gauge, foreign_problem
-from shoal.node.state.versions import COMPLETE
-from shoal.node.wire import responses
-from shoal.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.admin import messages
+from shoal.runtime.node.admin.backup_file import Header
+from shoal.runtime.node.admin.backups import Backups
+from shoal.runtime.node.admin.client import AdminClient
+from shoal.runtime.node.admin.errors import TryAgain
+from shoal.runtime.node.admin.membership import LeaderCommands
+from shoal.runtime.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
+from shoal.runtime.node.admin.overview import combine, followers, foreign_gauge, foreign_problem
+from shoal.runtime.node.state.versions import COMPLETE
+from shoal.runtime.node.wire import responses
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
 
 if TYPE_CHECKING:
-    from shoal.node.client.client import StoreClient
-    from shoal.node.cluster.machine import NodeMachine
-    from shoal.node.server.server import StoreServer
+    from shoal.runtime.node.client.client import StoreClient
+    from shoal.runtime.node.cluster.machine import NodeMachine
+    from shoal.runtime.node.server.server import StoreServer
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -11,12 +11,12 @@ from typing import Any, Final, Protocol
 
 from raft.sessions import Command, decode_request, encode_request
 from shoal.coordination.errors import OutcomeUnknown, StoreRefused
-from shoal.node.client import call as calls
-from shoal.node.client.call import Call
-from shoal.node.client.pending import plain
-from shoal.node.client.request import ClientSessions, OversizedResponse, Write, outcome_of
-from shoal.node.wire.batches import OVERHEAD, Batching, decode_batch, encode_batch
-from shoal.node.wire.responses import Oversized
+from shoal.runtime.node.client import call as calls
+from shoal.runtime.node.client.call import Call
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.node.client.request import ClientSessions, OversizedResponse, Write, outcome_of
+from shoal.runtime.node.wire.batches import OVERHEAD, Batching, decode_batch, encode_batch
+from shoal.runtime.node.wire.responses import Oversized
 
 _NEVER: Final = Batching.NEVER
 _LAST: Final = Batching.LAST

@@ -6,14 +6,14 @@ import asyncio
 from math import inf
 from typing import Any, Protocol, TypeVar
 
-from shoal.engine.deadlines import DeadlineClock, Timer
+from shoal.base.engine.deadlines import DeadlineClock, Timer
 from shoal.errors import ShoalError
-from shoal.node.client.backoff import Backoff
-from shoal.node.client.connection import Channel
-from shoal.node.client.leader import LeaderTracker
-from shoal.node.client.pending import Decode, PendingRequest
-from shoal.node.client.request import Outcome, Request
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.client.backoff import Backoff
+from shoal.runtime.node.client.connection import Channel
+from shoal.runtime.node.client.leader import LeaderTracker
+from shoal.runtime.node.client.pending import Decode, PendingRequest
+from shoal.runtime.node.client.request import Outcome, Request
+from shoal.runtime.node.wire.responses import Answer
 
 T = TypeVar("T")
 

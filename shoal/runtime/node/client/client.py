@@ -22,20 +22,20 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import SessionRenew
 from raft.sessions import Close, encode_request
 from raft.sessions.requests import OUTSTANDING_MAX
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.deadlines import DeadlineClock
+from shoal.base.net.addresses import format_address
+from shoal.base.net.tls import TlsStream
 from shoal.coordination.errors import NoAnswer, StoreRefused
-from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
-from shoal.net.addresses import format_address
-from shoal.net.tls import TlsStream
-from shoal.node.admission import Admission
-from shoal.node.client.backoff import Backoff
-from shoal.node.client.batch import Batch, next_batch
-from shoal.node.client.call import Call
-from shoal.node.client.connection import Channel, ConnectionPool, Dial, OnResponse, resolve
-from shoal.node.client.leader import LeaderTracker
-from shoal.node.client.pending import Decode, PendingRequest, plain
-from shoal.node.client.request import (
+from shoal.runtime.node.admission import Admission
+from shoal.runtime.node.client.backoff import Backoff
+from shoal.runtime.node.client.batch import Batch, next_batch
+from shoal.runtime.node.client.call import Call
+from shoal.runtime.node.client.connection import Channel, ConnectionPool, Dial, OnResponse, resolve
+from shoal.runtime.node.client.leader import LeaderTracker
+from shoal.runtime.node.client.pending import Decode, PendingRequest, plain
+from shoal.runtime.node.client.request import (
     ClientSessions,
     OversizedResponse,
     Registration,
@@ -44,16 +44,16 @@ from shoal.node.client.request import (
     Write,
     outcome_of,
 )
-from shoal.node.client.watch_failover import NO_HISTORY, find_history
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.state.versions import VERSIONS
-from shoal.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, Batching
-from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Gone, Retry
+from shoal.runtime.node.client.watch_failover import NO_HISTORY, find_history
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, Batching
+from shoal.runtime.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Gone, Retry
 
 if TYPE_CHECKING:
-    from shoal.node.server.server import StoreServer
+    from shoal.runtime.node.server.server import StoreServer
 
 __all__ = ["OversizedResponse", "StoreClient", "data_of"]
 

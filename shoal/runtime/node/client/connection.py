@@ -13,20 +13,26 @@ from socket import socket
 from typing import Final, Protocol, TypeAlias
 
 from memberlist import Address
-from shoal.engine.deadlines import DeadlineClock, Timer
-from shoal.net.tls import TlsStream
-from shoal.node.client.request import Unsent
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.capabilities import (
+from shoal.base.engine.deadlines import DeadlineClock, Timer
+from shoal.base.net.tls import TlsStream
+from shoal.runtime.node.client.request import Unsent
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.wire.capabilities import (
     STATEMENT,
     Capabilities,
     decode_capabilities,
     encode_greeting,
 )
-from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
-from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import Hello, RequestKind, decode_part, decode_reply, encode_request
-from shoal.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
+from shoal.runtime.node.wire.framing import WireError
+from shoal.runtime.node.wire.messages import (
+    Hello,
+    RequestKind,
+    decode_part,
+    decode_reply,
+    encode_request,
+)
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
 
 #: Seconds between two checks of a connection that has pending requests. After an interval without
 #: data, the client sends a `PING`. After a second such interval, it closes the connection.

@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from random import Random
 
-from shoal.engine.deadlines import DeadlineClock
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Retry
+from shoal.base.engine.deadlines import DeadlineClock
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Retry
 
 #: A server is considered unresponsive if an attempt fails after more than `SILENT_AFTER` seconds.
 #: The server is then avoided for `SILENT_FOR` seconds, even if other servers report it as the

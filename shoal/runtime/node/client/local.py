@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TypeAlias, TypeVar
 
-from shoal.node.client.client import StoreClient, data_of
-from shoal.node.client.pending import PendingRequest
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.node.client.client import StoreClient, data_of
+from shoal.runtime.node.client.pending import PendingRequest
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.wire.messages import RequestKind
 
 T = TypeVar("T")
 

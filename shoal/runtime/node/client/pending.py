@@ -13,7 +13,7 @@ from collections.abc import Callable, Generator
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from shoal.errors import ShoalError
-from shoal.node.client.request import Outcome
+from shoal.runtime.node.client.request import Outcome
 
 __all__ = ["Decode", "Outcome", "PendingRequest", "plain"]
 

@@ -16,9 +16,9 @@ from typing import Final, TypeAlias
 from raft.sessions import ClientSession, Register, SessionFull, encode_request
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
 from shoal.errors import ShoalError
-from shoal.node.wire.batches import Batching
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
 
 #: The outcome of a request: the encoded response, or an error.
 Outcome: TypeAlias = bytes | ShoalError

@@ -14,11 +14,11 @@ from typing import Final, TypeAlias
 
 from memberlist import Address
 from shoal.errors import ShoalError
-from shoal.member.discovery import Discovery
-from shoal.member.remote_member import RemoteMember
-from shoal.member.seeds import SEARCHES
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.server_tag import list_servers
+from shoal.runtime.member.discovery import Discovery
+from shoal.runtime.member.remote_member import RemoteMember
+from shoal.runtime.member.seeds import SEARCHES
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.cluster.server_tag import list_servers
 
 #: Seconds between two searches.
 INTERVAL: Final = 5.0

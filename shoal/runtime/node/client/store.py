@@ -25,20 +25,25 @@ from kvstore.commands import (
 )
 from kvstore.refusals import Unsupported
 from kvstore.results import CountOk, Result
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.backend import Position, expect
 from shoal.coordination.errors import NoAnswer, ResponseTooLarge, WatchLost
 from shoal.coordination.kvstore_backend import KvstoreBackend
 from shoal.errors import Refused
-from shoal.node.client.client import OversizedResponse, StoreClient
-from shoal.node.wire.batches import Batching
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.results import name_version, read_result
-from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
-from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
+from shoal.runtime.node.client.client import OversizedResponse, StoreClient
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.results import name_version, read_result
+from shoal.runtime.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
+from shoal.runtime.node.wire.watch_messages import (
+    Cursor,
+    decode_watch_response,
+    encode_wait,
+    encode_watch,
+)
 
 if TYPE_CHECKING:
-    from shoal.node.admin.client import AdminClient
+    from shoal.runtime.node.admin.client import AdminClient
 
 _T = TypeVar("_T")
 
@@ -191,7 +196,7 @@ class ShoalBackend(KvstoreBackend):
 
     async def administer(self, work: Callable[[AdminClient], Awaitable[_T]]) -> _T:
         """Run operator commands on the client's event loop."""
-        from shoal.node.admin.client import AdminClient  # noqa: PLC0415 - `shoal kv` starts faster
+        from shoal.runtime.node.admin.client import AdminClient  # noqa: PLC0415 - `shoal kv` starts faster
 
         async def run() -> _T:
             return await work(AdminClient(self._client()))

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.responses import Answer, Done, Retry
-from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.wire.watch_messages import WatchResponse, encode_watch_response
 
 #: Seconds for which the search for a watch's history retries unresponsive servers, if no responding
 #: server has that history.

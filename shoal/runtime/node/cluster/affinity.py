@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from shoal.node.cluster.lineage import Relation, recovered_at, relation
-from shoal.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.cluster.lineage import Relation, recovered_at, relation
+from shoal.runtime.node.cluster.server_tag import ServerInfo
 
 
 class Affinity:

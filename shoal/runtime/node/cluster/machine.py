@@ -49,18 +49,18 @@ from raft.discovery.bootstrap import (
 from raft.discovery.peers import Stage
 from raft.discovery.roster import Roster
 from serfevents import Member, MembersChanged, NameConflictDecided, NameConflictSeen, Status
-from shoal.member.remote_member import decode_member
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
-from shoal.node.cluster.lineage import are_related
-from shoal.node.cluster.outputs import (
+from shoal.runtime.member.remote_member import decode_member
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
+from shoal.runtime.node.cluster.lineage import are_related
+from shoal.runtime.node.cluster.outputs import (
     BootstrapStuck,
     ClusterEntered,
     DirectoryCopied,
     SaveBootstrapState,
 )
-from shoal.node.cluster.reconciler import Reconciler
-from shoal.node.cluster.server_tag import (
+from shoal.runtime.node.cluster.reconciler import Reconciler
+from shoal.runtime.node.cluster.server_tag import (
     TAG,
     ServerInfo,
     ServerTag,
@@ -70,10 +70,10 @@ from shoal.node.cluster.server_tag import (
     list_servers,
     servers_of,
 )
-from shoal.node.state.limits import Limits
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.state.snapshots import COMPACT_EVERY
+from shoal.runtime.node.state.limits import Limits
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.state.snapshots import COMPACT_EVERY
 from shoal.serf.agent import SerfAgent
 
 #: Seconds between two comparisons of the gossip member list with Raft's configuration.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from attrs import frozen
 
 from raft.discovery.bootstrap import BootstrapState
-from shoal.node.cluster.lineage import Relation
+from shoal.runtime.node.cluster.lineage import Relation
 
 
 @frozen

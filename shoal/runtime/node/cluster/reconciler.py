@@ -8,11 +8,11 @@ import raft
 from raft.discovery.autopilot import Autopilot
 from raft.discovery.bootstrap import BootstrapState
 from raft.discovery.roster import Roster
-from shoal.node.cluster.lineage import relation
-from shoal.node.cluster.outputs import ClusterForeign
-from shoal.node.cluster.removals import is_removed
-from shoal.node.cluster.server_tag import ServerInfo, as_peers
-from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.cluster.lineage import relation
+from shoal.runtime.node.cluster.outputs import ClusterForeign
+from shoal.runtime.node.cluster.removals import is_removed
+from shoal.runtime.node.cluster.server_tag import ServerInfo, as_peers
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
 
 
 class Reconciler:

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raft.discovery.peers import Liveness, Peer, Stage
 from serfevents.status import Status
-from shoal.node.cluster.lineage import recovered_at
+from shoal.runtime.node.cluster.lineage import recovered_at
 
 if TYPE_CHECKING:
     from memberlist import Address
     from serfevents import Member
-    from shoal.member.remote_member import RemoteMember
+    from shoal.runtime.member.remote_member import RemoteMember
 
 #: The name of the gossip tag in which a store server advertises its ID, port and cluster. All other
 #: tags belong to the application.

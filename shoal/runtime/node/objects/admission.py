@@ -12,13 +12,19 @@ import msgspec
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
 from raft.discovery.peers import server_name
-from shoal.node.objects import messages
-from shoal.node.objects.contracts import Contract, Narrowing, checksum, merge
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.manifests import IN_USE, Published, class_in, find_obstacle, read_manifest
-from shoal.node.objects.messages import Body
-from shoal.node.objects.scheduler import Scheduler
-from shoal.node.objects.schemas import Mismatch, has_variable_default
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.contracts import Contract, Narrowing, checksum, merge
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.manifests import (
+    IN_USE,
+    Published,
+    class_in,
+    find_obstacle,
+    read_manifest,
+)
+from shoal.runtime.node.objects.messages import Body
+from shoal.runtime.node.objects.scheduler import Scheduler
+from shoal.runtime.node.objects.schemas import Mismatch, has_variable_default
 
 _BUSY: Final = "the leader is temporarily rejecting proposals"
 

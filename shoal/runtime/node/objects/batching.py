@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
-from shoal.node.objects import messages
-from shoal.node.objects.messages import Body
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.messages import Body
 
 #: Maximum total size in bytes of the encoded arguments of the calls in one log entry. A single call
 #: that exceeds this size gets a separate entry.

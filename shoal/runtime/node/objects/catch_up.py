@@ -21,15 +21,15 @@ from msgspec.msgpack import decode, encode
 
 from raft import Role
 from raft.discovery.peers import server_name
-from shoal import timeouts
-from shoal.node.objects import messages
-from shoal.node.objects.admission import Admission
-from shoal.node.objects.health import Health
-from shoal.node.objects.instance import CommandId, Header, Instance
-from shoal.node.objects.messages import Body, Resolution
-from shoal.node.objects.replica import control_name
-from shoal.node.objects.scheduler import Scheduler
-from shoal.node.wire.responses import Done
+from shoal.base import timeouts
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.admission import Admission
+from shoal.runtime.node.objects.health import Health
+from shoal.runtime.node.objects.instance import CommandId, Header, Instance
+from shoal.runtime.node.objects.messages import Body, Resolution
+from shoal.runtime.node.objects.replica import control_name
+from shoal.runtime.node.objects.scheduler import Scheduler
+from shoal.runtime.node.wire.responses import Done
 
 LOGGER = logging.getLogger("shoal.node")
 

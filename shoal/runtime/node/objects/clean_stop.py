@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.platforms import sync_path
+from shoal.base.platforms import sync_path
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -19,8 +19,8 @@ import msgspec
 from msgspec import Raw
 from msgspec.msgpack import Decoder, encode
 
-from shoal.node.objects.fingerprints import differ
-from shoal.node.objects.schemas import Conversion, Mismatch, Schema, common, mismatch
+from shoal.runtime.node.objects.fingerprints import differ
+from shoal.runtime.node.objects.schemas import Conversion, Mismatch, Schema, common, mismatch
 
 
 class Code(msgspec.Struct, array_like=True, frozen=True, order=True):

@@ -17,13 +17,19 @@ from msgspec.inspect import AnyType, DateTimeType
 from msgspec.msgpack import Decoder, encode
 
 from raft.statemachine.replicated.control import VERSION_MAX
-from shoal.node.objects.contracts import Code, Command, Contract
-from shoal.node.objects.fingerprints import fingerprint, read_source
-from shoal.node.objects.guards import find_guards
-from shoal.node.objects.manifests import Published, Signature, check_size
-from shoal.node.objects.schemas import describe
-from shoal.node.objects.state_codec import StateCodec, check_annotation, complete, mentions, outline
-from shoal.node.objects.values import check_decoded, encode_argument, encode_with_offsets
+from shoal.runtime.node.objects.contracts import Code, Command, Contract
+from shoal.runtime.node.objects.fingerprints import fingerprint, read_source
+from shoal.runtime.node.objects.guards import find_guards
+from shoal.runtime.node.objects.manifests import Published, Signature, check_size
+from shoal.runtime.node.objects.schemas import describe
+from shoal.runtime.node.objects.state_codec import (
+    StateCodec,
+    check_annotation,
+    complete,
+    mentions,
+    outline,
+)
+from shoal.runtime.node.objects.values import check_decoded, encode_argument, encode_with_offsets
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 

@@ -14,7 +14,7 @@ from typing import Any, Final, get_type_hints
 import msgspec
 from msgspec.msgpack import decode, encode
 
-from shoal.node.objects.errors import MethodFailed
+from shoal.runtime.node.objects.errors import MethodFailed
 
 #: Maximum size of an exception's message in characters, and of its encoded arguments in bytes.
 _SIZE_MAX: Final = 1 << 16

@@ -12,8 +12,8 @@ from contextlib import suppress
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from shoal.node.objects.context import command_version
-from shoal.node.objects.fingerprints import read_source, syntax_of
+from shoal.runtime.node.objects.context import command_version
+from shoal.runtime.node.objects.fingerprints import read_source, syntax_of
 
 #: Maximum number of functions that are searched for one command.
 _FUNCTIONS_MAX: Final = 200

@@ -10,14 +10,14 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 import msgspec
 
 from shoal.coordination.errors import ResponseTooLarge
-from shoal.node.client.store import ShoalBackend
-from shoal.node.objects import messages
-from shoal.node.objects.batching import Batcher
-from shoal.node.objects.definition import Definition, Method, check_name
-from shoal.node.objects.errors import MethodFailed, NotDeployed
-from shoal.node.objects.exceptions import decode_exception, type_name
-from shoal.node.objects.watches import WAIT
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.node.client.store import ShoalBackend
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.batching import Batcher
+from shoal.runtime.node.objects.definition import Definition, Method, check_name
+from shoal.runtime.node.objects.errors import MethodFailed, NotDeployed
+from shoal.runtime.node.objects.exceptions import decode_exception, type_name
+from shoal.runtime.node.objects.watches import WAIT
+from shoal.runtime.node.wire.messages import RequestKind
 
 _T = TypeVar("_T")
 _R = TypeVar("_R")

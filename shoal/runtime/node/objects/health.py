@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from shoal.metrics import Family, gauge
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.replica import control_name
-from shoal.node.objects.scheduler import Scheduler
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.replica import control_name
+from shoal.runtime.node.objects.scheduler import Scheduler
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -17,16 +17,16 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Delete, Put
 from raft import Role
 from shoal.errors import ShoalError
-from shoal.node.objects.admission import Admission
-from shoal.node.objects.catch_up import CatchUp
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.health import Health
-from shoal.node.objects.instance import CommandId, Instance, Saved
-from shoal.node.objects.journal import Journal
-from shoal.node.objects.manifests import MANIFESTS, Manifest, encode_manifest, keys_under
-from shoal.node.objects.replica import control_name
-from shoal.node.objects.scheduler import Scheduler
-from shoal.node.state.limits import RESPONSE_BYTES
+from shoal.runtime.node.objects.admission import Admission
+from shoal.runtime.node.objects.catch_up import CatchUp
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.health import Health
+from shoal.runtime.node.objects.instance import CommandId, Instance, Saved
+from shoal.runtime.node.objects.journal import Journal
+from shoal.runtime.node.objects.manifests import MANIFESTS, Manifest, encode_manifest, keys_under
+from shoal.runtime.node.objects.replica import control_name
+from shoal.runtime.node.objects.scheduler import Scheduler
+from shoal.runtime.node.state.limits import RESPONSE_BYTES
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -18,16 +18,22 @@ from zlib import crc32
 
 import msgspec
 
-from shoal.node.objects import messages
-from shoal.node.objects.context import CURRENT, VERSION, CommandContext
-from shoal.node.objects.contracts import Code, Contract, Narrowing, checksum, decode_contract
-from shoal.node.objects.definition import Method, ServerDefinition
-from shoal.node.objects.exceptions import encode_exception
-from shoal.node.objects.messages import Body, Resolution
-from shoal.node.objects.schemas import Schema
-from shoal.node.objects.sharing import Shared
-from shoal.node.objects.state_codec import ConstructorError, canonical_encoder
-from shoal.node.objects.watches import Watches
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.context import CURRENT, VERSION, CommandContext
+from shoal.runtime.node.objects.contracts import (
+    Code,
+    Contract,
+    Narrowing,
+    checksum,
+    decode_contract,
+)
+from shoal.runtime.node.objects.definition import Method, ServerDefinition
+from shoal.runtime.node.objects.exceptions import encode_exception
+from shoal.runtime.node.objects.messages import Body, Resolution
+from shoal.runtime.node.objects.schemas import Schema
+from shoal.runtime.node.objects.sharing import Shared
+from shoal.runtime.node.objects.state_codec import ConstructorError, canonical_encoder
+from shoal.runtime.node.objects.watches import Watches
 
 #: Maximum size in bytes of the encoded result of a command (`RESULT_BYTES_MAX`) and of a read
 #: (`READ_BYTES_MAX`).

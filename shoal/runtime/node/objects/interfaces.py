@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Protocol
 
-from shoal.node.server.watches import Reply
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.wire.responses import Answer
 
 
 class Server(Protocol):

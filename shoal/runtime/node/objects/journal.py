@@ -11,7 +11,7 @@ from functools import partial
 
 import msgspec
 
-from shoal.node.objects.instance import CHECK, Entry, Saved
+from shoal.runtime.node.objects.instance import CHECK, Entry, Saved
 
 
 class Journal:

@@ -16,9 +16,9 @@ import msgspec
 from kvstore.config import Config
 from kvstore.store import Store
 from raft.discovery.peers import server_name
-from shoal.node.objects.contracts import Code, Command, Contract
-from shoal.node.objects.fingerprints import differ
-from shoal.node.objects.messages import Body
+from shoal.runtime.node.objects.contracts import Code, Command, Contract
+from shoal.runtime.node.objects.fingerprints import differ
+from shoal.runtime.node.objects.messages import Body
 
 #: The key prefix of the manifests. The rest of each key is a server ID.
 MANIFESTS: Final = "\0shoal/objects/servers/"

@@ -26,12 +26,26 @@ from kvstore.commands import Delete
 from kvstore.config import TIME_MAX
 from kvstore.store import Store
 from raft.sessions import Execute, Outcome
-from shoal.node.objects import messages
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.instance import CHECK, EMPTY, CommandId, Entry, Header, Instance, Saved
-from shoal.node.objects.journal import Journal
-from shoal.node.objects.manifests import IN_USE, MANIFESTS, Published, keys_under, read_manifest
-from shoal.node.state.replica import CannotRestore, CannotSnapshot, Replica
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.instance import (
+    CHECK,
+    EMPTY,
+    CommandId,
+    Entry,
+    Header,
+    Instance,
+    Saved,
+)
+from shoal.runtime.node.objects.journal import Journal
+from shoal.runtime.node.objects.manifests import (
+    IN_USE,
+    MANIFESTS,
+    Published,
+    keys_under,
+    read_manifest,
+)
+from shoal.runtime.node.state.replica import CannotRestore, CannotSnapshot, Replica
 
 _VERSION: Final = b"\x01"
 _WORD: Final = 8

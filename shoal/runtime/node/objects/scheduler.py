@@ -11,12 +11,12 @@ from math import inf
 from typing import Any, TypeVar
 
 from raft import ProposalDropped
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.objects.instance import CommandId, Instance
-from shoal.node.objects.interfaces import Client, Server
-from shoal.node.objects.replica import ObjectReplica, Task
-from shoal.node.server.watches import Reply
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.objects.instance import CommandId, Instance
+from shoal.runtime.node.objects.interfaces import Client, Server
+from shoal.runtime.node.objects.replica import ObjectReplica, Task
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.wire.responses import Answer, Done
 
 _T = TypeVar("_T")
 

@@ -20,8 +20,8 @@ from msgspec import NODEFAULT, Raw
 from msgspec import inspect as info
 from msgspec.msgpack import Encoder, decode, encode
 
-from shoal.node.objects.fingerprints import differ, fingerprint, read_source
-from shoal.node.objects.values import split
+from shoal.runtime.node.objects.fingerprints import differ, fingerprint, read_source
+from shoal.runtime.node.objects.values import split
 
 #: The default of a field that is omitted from the encoding until it is set.
 ABSENT: Final = b""

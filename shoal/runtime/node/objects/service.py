@@ -16,23 +16,23 @@ from msgspec.msgpack import encode
 from raft import Role
 from raft.sessions import Command, encode_request
 from shoal.metrics import Family
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.objects import messages, stopping
-from shoal.node.objects.admission import Admission
-from shoal.node.objects.catch_up import CatchUp
-from shoal.node.objects.clean_stop import CleanStopFile
-from shoal.node.objects.definition import ServerDefinition
-from shoal.node.objects.health import Health
-from shoal.node.objects.housekeeping import Housekeeping
-from shoal.node.objects.instance import CommandId, Instance
-from shoal.node.objects.interfaces import Client, Server
-from shoal.node.objects.messages import Body
-from shoal.node.objects.replica import LOGGED, Task, control_name
-from shoal.node.objects.scheduler import Scheduler
-from shoal.node.objects.workers import Workers
-from shoal.node.server.watches import Reply
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.objects import messages, stopping
+from shoal.runtime.node.objects.admission import Admission
+from shoal.runtime.node.objects.catch_up import CatchUp
+from shoal.runtime.node.objects.clean_stop import CleanStopFile
+from shoal.runtime.node.objects.definition import ServerDefinition
+from shoal.runtime.node.objects.health import Health
+from shoal.runtime.node.objects.housekeeping import Housekeeping
+from shoal.runtime.node.objects.instance import CommandId, Instance
+from shoal.runtime.node.objects.interfaces import Client, Server
+from shoal.runtime.node.objects.messages import Body
+from shoal.runtime.node.objects.replica import LOGGED, Task, control_name
+from shoal.runtime.node.objects.scheduler import Scheduler
+from shoal.runtime.node.objects.workers import Workers
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
 
 LOGGER = logging.getLogger("shoal.node")
 

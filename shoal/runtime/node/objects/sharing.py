@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import msgspec
 
-from shoal.node.objects.values import fields_of, set_field
+from shoal.runtime.node.objects.values import fields_of, set_field
 
 Path: TypeAlias = tuple[str | int, ...]
 

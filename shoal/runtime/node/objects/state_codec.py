@@ -49,11 +49,11 @@ import msgspec
 from msgspec import Raw
 from msgspec.msgpack import Decoder, Encoder, encode
 
-from shoal.node.objects import schemas
-from shoal.node.objects.fingerprints import fingerprint, read_source
-from shoal.node.objects.schemas import Conversion, Mismatch, Schema
-from shoal.node.objects.sharing import Shared, find_shared, share
-from shoal.node.objects.values import (
+from shoal.runtime.node.objects import schemas
+from shoal.runtime.node.objects.fingerprints import fingerprint, read_source
+from shoal.runtime.node.objects.schemas import Conversion, Mismatch, Schema
+from shoal.runtime.node.objects.sharing import Shared, find_shared, share
+from shoal.runtime.node.objects.values import (
     ValueChanged,
     check_decoded,
     check_same,

@@ -7,10 +7,10 @@ from collections.abc import Collection
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Noop
-from shoal.node.objects.catch_up import CatchUp
-from shoal.node.objects.health import Health
-from shoal.node.objects.scheduler import Scheduler
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.objects.catch_up import CatchUp
+from shoal.runtime.node.objects.health import Health
+from shoal.runtime.node.objects.scheduler import Scheduler
+from shoal.runtime.node.wire.responses import Answer, Done
 
 LOGGER = logging.getLogger("shoal.node")
 

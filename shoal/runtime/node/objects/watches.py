@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
-from shoal.node.objects import messages
-from shoal.node.objects.messages import Body
+from shoal.runtime.node.objects import messages
+from shoal.runtime.node.objects.messages import Body
 
 #: Seconds after which a server answers `UNCHANGED`, so that it forgets callers that have gone.
 WAIT: Final = 30.0

@@ -9,7 +9,7 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread, current_thread
 from typing import Final
 
-from shoal.platforms import empty_context
+from shoal.base.platforms import empty_context
 
 #: Up to this many threads start at once. Each further one starts when work has waited `DELAY`
 #: seconds, so that a slow method delays only its own object.

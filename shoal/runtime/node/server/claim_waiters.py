@@ -21,10 +21,10 @@ from kvstore.entry import MOD_REVISION
 from kvstore.keys import prefix_end
 from kvstore.lanes import UNTIL_MAX, common_prefix, lanes
 from kvstore.results import CountOk
-from shoal.node.server.watches import PendingWatches, Reply
-from shoal.node.state.replica import Replica
-from shoal.node.wire.responses import Answer, Done
-from shoal.node.wire.watch_messages import WAIT_MAX, Cursor, decode_wait, encode_watch
+from shoal.runtime.node.server.watches import PendingWatches, Reply
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.responses import Answer, Done
+from shoal.runtime.node.wire.watch_messages import WAIT_MAX, Cursor, decode_wait, encode_watch
 
 #: Seconds for which a key is left to the client that was woken for it, which may be paused.
 OFFER_TIME: Final = 1.0

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from shoal.metrics import Family
-from shoal.node.server.watches import Reply
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.wire.responses import Answer
 
 
 class Administrator(Protocol):

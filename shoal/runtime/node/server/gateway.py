@@ -1,4 +1,4 @@
-"""Relays store connections that arrive at the gossip port; see `shoal.node.wire.tunnel`.
+"""Relays store connections that arrive at the gossip port; see `shoal.runtime.node.wire.tunnel`.
 
 A client behind a published or forwarded port cannot reach the addresses that the servers advertise.
 The gateway connects only to the store ports of live Raft members, which authenticate the client.
@@ -12,13 +12,13 @@ from contextlib import suppress
 from typing import Any, Final
 
 from memberlist import Address, StreamRejected
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.platforms import files_max
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.shared import CHUNK
-from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.connection import CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT
-from shoal.node.wire.tunnel import ACCEPTED, PREFIX
-from shoal.platforms import files_max
+from shoal.runtime.node.cluster.server_tag import ServerInfo
+from shoal.runtime.node.wire.connection import CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT
+from shoal.runtime.node.wire.tunnel import ACCEPTED, PREFIX
 
 #: Maximum number of tunnels. A further tunnel evicts the oldest, whose client reconnects.
 TUNNELS_MAX: Final = 1000

@@ -11,20 +11,26 @@ import asyncio
 from collections.abc import Callable, Hashable
 from typing import Final, Protocol
 
-from shoal.node.admission import WINDOW_MAX
-from shoal.node.server.limiter import ConnectionLimiter
-from shoal.node.server.log_messages import RateLimitedLog
-from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.wire.capabilities import (
+from shoal.runtime.node.admission import WINDOW_MAX
+from shoal.runtime.node.server.limiter import ConnectionLimiter
+from shoal.runtime.node.server.log_messages import RateLimitedLog
+from shoal.runtime.node.server.tls_policy import TlsPolicy
+from shoal.runtime.node.wire.capabilities import (
     STATEMENT,
     Capabilities,
     encode_capabilities,
 )
-from shoal.node.wire.connection import BACKLOG_MAX, HANDSHAKE_TIMEOUT, FramedConnection
-from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
-from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
-from shoal.node.wire.responses import Answer, Done, Retry
-from shoal.node.wire.status import STATUS_REQUEST
+from shoal.runtime.node.wire.connection import BACKLOG_MAX, HANDSHAKE_TIMEOUT, FramedConnection
+from shoal.runtime.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
+from shoal.runtime.node.wire.messages import (
+    Hello,
+    RequestKind,
+    decode_hello,
+    decode_request,
+    encode_reply,
+)
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.wire.status import STATUS_REQUEST
 
 #: Maximum number of requests in flight on one client connection. A Consul client agent sends one
 #: request for each table of a blocking query, so this admits 4,096 queries of three tables.

@@ -17,10 +17,10 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final, Protocol
 
-from shoal.net.limiter import Evictor
-from shoal.net.listeners import files_reserved
-from shoal.node.wire.framing import FRAME_BYTES_MAX
-from shoal.platforms import files_max
+from shoal.base.net.listeners import files_reserved
+from shoal.base.platforms import files_max
+from shoal.runtime.net.limiter import Evictor
+from shoal.runtime.node.wire.framing import FRAME_BYTES_MAX
 
 #: Maximum number of connections that have not completed the handshake. A thousand members may
 #: connect concurrently after a restart.

@@ -16,10 +16,10 @@ from time import perf_counter
 from typing import Any, Final, TypeVar
 
 from raft import Persist
-from shoal.node.cluster.outputs import SaveBootstrapState
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.metrics import Timings
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node.cluster.outputs import SaveBootstrapState
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.metrics import Timings
 
 _T = TypeVar("_T")
 

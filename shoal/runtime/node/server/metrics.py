@@ -9,10 +9,10 @@ from typing import Final
 from raft import LeaderChanged, Role
 from shoal.metrics import Distribution, Family, counter, gauge
 from shoal.metrics.memory import memory_limit
-from shoal.node.objects.replica import ObjectReplica
-from shoal.node.state.replica import STORE
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.node.objects.replica import ObjectReplica
+from shoal.runtime.node.state.replica import STORE
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer, Done
 
 #: The sizing rule for a server's peak memory: bytes at rest and per key, and copies of the data.
 BASE_BYTES: Final = 250_000_000

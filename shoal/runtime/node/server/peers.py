@@ -14,12 +14,12 @@ from typing import Final
 
 from memberlist import Address, NodeState
 from raft.messages import Heartbeat, HeartbeatResponse, Message
-from shoal import timeouts
-from shoal.net.addresses import format_address
-from shoal.net.tls import TlsStream
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.wire.connection import (
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
+from shoal.base.net.tls import TlsStream
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.server.tls_policy import TlsPolicy
+from shoal.runtime.node.wire.connection import (
     BACKLOG_MAX,
     CONNECT_TIMEOUT,
     EARLY_MAX,
@@ -27,8 +27,8 @@ from shoal.node.wire.connection import (
     RECONNECT,
     FramedConnection,
 )
-from shoal.node.wire.framing import FrameParser, WireError
-from shoal.node.wire.messages import Hello, encode_hello
+from shoal.runtime.node.wire.framing import FrameParser, WireError
+from shoal.runtime.node.wire.messages import Hello, encode_hello
 
 #: Seconds for which a server's store port must be unreachable before a warning is logged. This time
 #: is long enough for gossip to suspect a crashed server. No warning is logged for a suspected

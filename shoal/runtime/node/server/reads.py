@@ -9,11 +9,11 @@ from typing import Final
 from kvstore.codec.codec import read_command
 from kvstore.commands import Unknown
 from kvstore.steps import Steps
-from shoal.net.turns import loop_turns
-from shoal.node.server.watches import Reply
-from shoal.node.state.replica import Replica
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.responses import Answer, Done
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.responses import Answer, Done
 
 #: With more incomplete responses in memory, a connection completes one before it begins another.
 _BEGUN_MAX: Final = 4

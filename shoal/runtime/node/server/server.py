@@ -21,32 +21,32 @@ from typing import Final, Protocol
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from raft.discovery.peers import server_name
-from shoal import timeouts
-from shoal.net.listeners import Acceptor
-from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.outputs import SaveBootstrapState
-from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.claim_waiters import ClaimWaiters
-from shoal.node.server.extensions import Administrator, NoObjects, Objects
-from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.limiter import ConnectionLimiter
-from shoal.node.server.log_messages import RateLimitedLog, level_of, narrate
-from shoal.node.server.log_writer import LogWriter
-from shoal.node.server.metrics import Timings
-from shoal.node.server.peers import PeerConnections
-from shoal.node.server.reads import PendingReads
-from shoal.node.server.tls_policy import TlsPolicy
-from shoal.node.server.watches import PendingWatches, Reply
-from shoal.node.server.writes import PendingWrites
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.capabilities import OWN, Capabilities
-from shoal.node.wire.connection import BACKLOG
-from shoal.node.wire.framing import WireError, frame
-from shoal.node.wire.messages import Hello, RequestKind
-from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
-from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
-from shoal.storage.log_directory import LogDirectory
+from shoal.base import timeouts
+from shoal.base.net.listeners import Acceptor
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node.admin.messages import PREFIX as ADMIN_PREFIX
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.cluster.outputs import SaveBootstrapState
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile
+from shoal.runtime.node.server.claim_waiters import ClaimWaiters
+from shoal.runtime.node.server.extensions import Administrator, NoObjects, Objects
+from shoal.runtime.node.server.inbound import InboundConnection
+from shoal.runtime.node.server.limiter import ConnectionLimiter
+from shoal.runtime.node.server.log_messages import RateLimitedLog, level_of, narrate
+from shoal.runtime.node.server.log_writer import LogWriter
+from shoal.runtime.node.server.metrics import Timings
+from shoal.runtime.node.server.peers import PeerConnections
+from shoal.runtime.node.server.reads import PendingReads
+from shoal.runtime.node.server.tls_policy import TlsPolicy
+from shoal.runtime.node.server.watches import PendingWatches, Reply
+from shoal.runtime.node.server.writes import PendingWrites
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.capabilities import OWN, Capabilities
+from shoal.runtime.node.wire.connection import BACKLOG
+from shoal.runtime.node.wire.framing import WireError, frame
+from shoal.runtime.node.wire.messages import Hello, RequestKind
+from shoal.runtime.node.wire.responses import Answer, Answered, Done, Refused, Retry
+from shoal.runtime.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
 
 #: The first request number for writes and for tasks; above the request numbers of the store.
 _RELAYED: Final = 1 << 62

@@ -19,9 +19,9 @@ from typing import Final
 
 from raft import Configuration, HardState, Persist, Snapshot, Stored
 from raft.entries import NO_ENTRIES
-from shoal.node.revisions import above_lost_numbers
-from shoal.node.state.replica import Replica
-from shoal.storage.log_directory import LogDirectory
+from shoal.disk.log_directory import LogDirectory
+from shoal.runtime.node.revisions import above_lost_numbers
+from shoal.runtime.node.state.replica import Replica
 
 _MARKER: Final = "recovered"
 

@@ -30,14 +30,14 @@ from raft import Stored
 from raft.discovery.bootstrap import BootstrapState
 from raft.wal import Files, WalDamaged, read_log
 from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
+from shoal.base.platforms import RENAMES_OPEN_FILES, sync_path
+from shoal.disk.log_directory import Directory, LogDirectory
 from shoal.errors import CannotStart
-from shoal.node.cluster.lineage import numeric_id
-from shoal.node.server import bootstrap_file
-from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
-from shoal.node.server.skipping import is_skip_pending, skip_lost_numbers
-from shoal.node.state.replica import Replica
-from shoal.platforms import RENAMES_OPEN_FILES, sync_path
-from shoal.storage.log_directory import Directory, LogDirectory
+from shoal.runtime.node.cluster.lineage import numeric_id
+from shoal.runtime.node.server import bootstrap_file
+from shoal.runtime.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
+from shoal.runtime.node.server.skipping import is_skip_pending, skip_lost_numbers
+from shoal.runtime.node.state.replica import Replica
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.net.certificates import Certificates
-from shoal.net.tls import HELLO, TlsStream
-from shoal.node.wire.framing import WireError
+from shoal.base.net.certificates import Certificates
+from shoal.base.net.tls import HELLO, TlsStream
+from shoal.runtime.node.wire.framing import WireError
 
 
 class TlsPolicy:

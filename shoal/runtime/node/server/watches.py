@@ -2,7 +2,7 @@
 
 This module holds the pending requests and limits the size of each response. Each request specifies
 where in the change history to resume, so a client may send its next request to any server.
-`shoal.node.wire.watch_messages` defines the encoding.
+`shoal.runtime.node.wire.watch_messages` defines the encoding.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from kvstore.codec.codec import encode_result, read_command
 from kvstore.results import GetOk
 from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
-from shoal.node.state.replica import ANSWER_BYTES_MAX
-from shoal.node.wire.responses import Answer, Done, Oversized, Refused, Retry
-from shoal.node.wire.watch_messages import (
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX
+from shoal.runtime.node.wire.responses import Answer, Done, Oversized, Refused, Retry
+from shoal.runtime.node.wire.watch_messages import (
     Cursor,
     WatchResponse,
     decode_wait,

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final
 
 from raft import Raft, Role
-from shoal.node.admission import SMALL, Admission
-from shoal.node.server.watches import Reply
-from shoal.node.wire.responses import Answer, Retry
+from shoal.runtime.node.admission import SMALL, Admission
+from shoal.runtime.node.server.watches import Reply
+from shoal.runtime.node.wire.responses import Answer, Retry
 
 #: With this many bytes of writes waiting, a source that has one waiting must retry a large write
 #: later. With twice as many, every source must.

@@ -14,7 +14,7 @@ from typing import Final
 from kvstore.entry import VALUE
 from kvstore.snapshots.export import View
 from kvstore.state.digest import row_hash, rows_hash, total
-from shoal.node.state.pacing import Pace
+from shoal.runtime.node.state.pacing import Pace
 
 _STEP_BYTES: Final = 1 << 20
 

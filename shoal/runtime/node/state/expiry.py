@@ -19,7 +19,7 @@ from kvstore.commands import Command, Rebase, Tick
 from raft import ProposalDropped
 from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.replicated.state import milliseconds
-from shoal.node.state.replica import Replica
+from shoal.runtime.node.state.replica import Replica
 
 #: Minimum seconds between two `Tick` entries, unless the first has left expired keys behind.
 TICK_INTERVAL: Final = 0.5

@@ -51,13 +51,13 @@ from raft.statemachine import (
     TakeSnapshot,
 )
 from raft.statemachine.replicated.state import CannotApply, milliseconds
-from shoal.node.state.expiry import ExpiryProposer
-from shoal.node.state.limits import Limits, Sizes, quota_of
-from shoal.node.state.pacing import STEP_TIME_MIN, Pace
-from shoal.node.state.replica import STORE, Replica
-from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
-from shoal.node.state.steps import StepwiseApplier, contents, releasing
-from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
+from shoal.runtime.node.state.expiry import ExpiryProposer
+from shoal.runtime.node.state.limits import Limits, Sizes, quota_of
+from shoal.runtime.node.state.pacing import STEP_TIME_MIN, Pace
+from shoal.runtime.node.state.replica import STORE, Replica
+from shoal.runtime.node.state.snapshots import COMPACT_EVERY, Snapshots
+from shoal.runtime.node.state.steps import StepwiseApplier, contents, releasing
+from shoal.runtime.node.wire.responses import Answer, Answered, Done, Refused, Retry
 
 #: Maximum number of linearizable client reads that share one Raft read index request.
 JOINED_MAX: Final = 64

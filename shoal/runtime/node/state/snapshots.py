@@ -10,8 +10,8 @@ from io import BytesIO
 from typing import Final
 
 from raft.statemachine import ReplicatedStateMachine, TakeSnapshot
-from shoal.node.state.pacing import Pace
-from shoal.node.state.replica import CannotSnapshot, Replica
+from shoal.runtime.node.state.pacing import Pace
+from shoal.runtime.node.state.replica import CannotSnapshot, Replica
 
 #: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000

@@ -11,8 +11,8 @@ from kvstore.store import Store
 from kvstore.watches.watches import Watches
 from raft import Entries
 from raft.statemachine.replicated.state import CannotApply
-from shoal.node.state.replica import Replica
-from shoal.node.wire.responses import Done
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.responses import Done
 
 #: A step ends once it has applied this many entries or commands, or has changed this many keys.
 ENTRIES_MAX, CHANGES_MAX = 2048, 4096

@@ -14,7 +14,7 @@ from typing import Any, Final
 from attrs import evolve, field, frozen
 
 from kvstore.config import Config
-from shoal.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
+from shoal.runtime.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
 
 
 @frozen(kw_only=True)

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 import msgpack
 
 from kvstore.config import FEATURE_LEVEL
-from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
+from shoal.runtime.node.wire.framing import WireError
+from shoal.runtime.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 
 #: The request number of statements; other requests are numbered from 1.
 STATEMENT: Final = 0

@@ -10,8 +10,8 @@ import socket
 import ssl
 from typing import Final, cast
 
-from shoal.net.tls import TlsStream
-from shoal.node.wire.framing import FrameParser, WireError
+from shoal.base.net.tls import TlsStream
+from shoal.runtime.node.wire.framing import FrameParser, WireError
 
 #: Maximum number of unsent bytes that are buffered for one socket. Above this limit, Raft messages
 #: are dropped, which Raft tolerates, and client requests get a `Retry` response.

@@ -19,8 +19,8 @@ from typing import Final, NamedTuple, assert_never
 
 import msgpack
 
-from shoal.node.wire.framing import FRAME_BYTES_MAX, WireError, frame
-from shoal.node.wire.responses import (
+from shoal.runtime.node.wire.framing import FRAME_BYTES_MAX, WireError, frame
+from shoal.runtime.node.wire.responses import (
     Answer,
     Done,
     Gone,

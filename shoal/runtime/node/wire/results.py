@@ -11,7 +11,7 @@ from kvstore.errors import DecodeError
 from kvstore.refusals import UNREADABLE, Unsupported
 from kvstore.results import Result
 from shoal.coordination.errors import OutcomeUnknown, StoreRefused
-from shoal.node.state.versions import INITIAL, VERSIONS
+from shoal.runtime.node.state.versions import INITIAL, VERSIONS
 
 
 def read_result(response: bytes, *, is_write: bool = False) -> Result:

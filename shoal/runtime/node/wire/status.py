@@ -14,7 +14,7 @@ import msgpack
 from attrs import frozen
 
 if TYPE_CHECKING:
-    from shoal.node.cluster.server_tag import ServerInfo
+    from shoal.runtime.node.cluster.server_tag import ServerInfo
 
 STATUS_REQUEST: Final = b"\xc1shoal status"
 

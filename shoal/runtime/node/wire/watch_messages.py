@@ -23,7 +23,7 @@ from attrs import frozen
 from kvstore.change import Cause, Event
 from kvstore.durations import with_unit
 from kvstore.entry import Entry
-from shoal.node.wire.framing import WireError
+from shoal.runtime.node.wire.framing import WireError
 
 #: Maximum time that a request may wait, in seconds.
 WAIT_MAX: Final = 86400.0

@@ -16,13 +16,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.engine import backend
-from shoal.remote.base import needs_extra
-from shoal.remote.etcd.dialer import Dialer
+from shoal.base.engine import backend
+from shoal.runtime.remote.base import needs_extra
+from shoal.runtime.remote.etcd.dialer import Dialer
 
 if TYPE_CHECKING:
-    from shoal.remote.base import RemoteStore, Tls
-    from shoal.remote.url import Url
+    from shoal.runtime.remote.base import RemoteStore, Tls
+    from shoal.runtime.remote.url import Url
 
 
 def make_store(
@@ -32,7 +32,7 @@ def make_store(
     if tls is not None and url.scheme != "etcds":
         raise ValueError(f"tls= needs the scheme etcds://, but the URL is {url}")
     with needs_extra("etcd://", "etcd-client"):
-        from shoal.remote.etcd.store import EtcdStore  # noqa: PLC0415
+        from shoal.runtime.remote.etcd.store import EtcdStore  # noqa: PLC0415
 
     dialer = backend.core(Dialer)(tls, is_encrypted=url.scheme == "etcds")
     return EtcdStore(name, url, dialer, dialer.limit(timeout), login)

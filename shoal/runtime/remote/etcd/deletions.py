@@ -15,10 +15,10 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.change import Event
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.engine.mailbox import resolve
 from shoal.coordination.backend import Deletions
-from shoal.engine.mailbox import resolve
-from shoal.remote.etcd.watches import Subscription, WatchStream
+from shoal.runtime.remote.etcd.watches import Subscription, WatchStream
 
 #: The number of deletions that a log keeps. The log's watch is cancelled when more deletions than
 #: this arrive while no task is waiting, because an unused watch only adds traffic.

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from memberlist.node import Address
 from shoal.errors import describe_os_error
-from shoal.remote.base import needs_extra
-from shoal.remote.etcd.transport import Channel
+from shoal.runtime.remote.base import needs_extra
+from shoal.runtime.remote.etcd.transport import Channel
 
 
 class Dialer:
@@ -27,7 +27,7 @@ class Dialer:
 
     def __init__(self, tls: object, *, is_encrypted: bool) -> None:
         with needs_extra("etcd://", "etcd-client"):
-            from shoal.remote.etcd.grpc_channel import GrpcChannel  # noqa: PLC0415
+            from shoal.runtime.remote.etcd.grpc_channel import GrpcChannel  # noqa: PLC0415
 
         self._channel = GrpcChannel
         self._pem = read_certificates(tls) if is_encrypted else None

@@ -22,14 +22,14 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from memberlist.node import Address
+from shoal.base.net.addresses import format_address
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.errors import Refused
-from shoal.etcd_api import pb
-from shoal.net.addresses import format_address
-from shoal.remote.base import RemoteStore
-from shoal.remote.etcd.dialer import Dialer
-from shoal.remote.etcd.transport import Channel, Metadata, RpcError
-from shoal.remote.inline import is_inline, move_to_loop
+from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.base import RemoteStore
+from shoal.runtime.remote.etcd.dialer import Dialer
+from shoal.runtime.remote.etcd.transport import Channel, Metadata, RpcError
+from shoal.runtime.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")
 

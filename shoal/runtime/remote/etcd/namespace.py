@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.remote.etcd.requests import EDGE, encode_key
+from shoal.runtime.remote.etcd.requests import EDGE, encode_key
 
 
 class Namespace:

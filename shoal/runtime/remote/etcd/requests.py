@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvstore.commands import Check, Count, Delete, DeleteRange, Get, Keep, Put, Range, Txn
 from shoal.errors import Refused
-from shoal.etcd_api import pb
+from shoal.runtime.etcd_api import pb
 
 #: As a `key`, this value means the lowest key; as a `range_end`, it means no upper bound.
 EDGE: Final = b"\0"

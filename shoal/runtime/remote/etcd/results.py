@@ -25,8 +25,8 @@ from kvstore.refusals import (
     VersionMismatch,
 )
 from kvstore.results import CheckOk, CountOk, DeleteOk, GetOk, PutOk, RangeOk, Result, TxnOk
-from shoal.remote.etcd.requests import guarded, session_of, walk
-from shoal.remote.etcd.transport import RpcError
+from shoal.runtime.remote.etcd.requests import guarded, session_of, walk
+from shoal.runtime.remote.etcd.transport import RpcError
 
 
 @attrs.frozen(eq=False, repr=False)

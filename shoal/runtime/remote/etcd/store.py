@@ -28,22 +28,22 @@ from kvstore.commands import (
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.backend import DeletionLog, Position, expect
 from shoal.coordination.claim import SHORT_LINE
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.errors import Unreachable
-from shoal.etcd_api import pb
-from shoal.remote.base import CLOSED, RemoteStore
-from shoal.remote.etcd import endpoints, requests, results
-from shoal.remote.etcd.deletions import EtcdDeletionLog
-from shoal.remote.etcd.dialer import Dialer
-from shoal.remote.etcd.endpoints import Endpoints, Method
-from shoal.remote.etcd.first_pages import FirstPages
-from shoal.remote.etcd.namespace import Namespace
-from shoal.remote.etcd.transport import RpcError
-from shoal.remote.etcd.watches import Subscription, WatchStream
-from shoal.remote.url import Url
+from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.base import CLOSED, RemoteStore
+from shoal.runtime.remote.etcd import endpoints, requests, results
+from shoal.runtime.remote.etcd.deletions import EtcdDeletionLog
+from shoal.runtime.remote.etcd.dialer import Dialer
+from shoal.runtime.remote.etcd.endpoints import Endpoints, Method
+from shoal.runtime.remote.etcd.first_pages import FirstPages
+from shoal.runtime.remote.etcd.namespace import Namespace
+from shoal.runtime.remote.etcd.transport import RpcError
+from shoal.runtime.remote.etcd.watches import Subscription, WatchStream
+from shoal.runtime.remote.url import Url
 
 #: The maximum time in seconds that `EtcdStore.open` waits for a healthy endpoint.
 CONNECT_TIME = 10.0

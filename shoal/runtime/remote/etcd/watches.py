@@ -16,12 +16,12 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from kvstore.change import Event
-from shoal.engine.mailbox import resolve
-from shoal.etcd_api import pb
-from shoal.remote.etcd.endpoints import Link
-from shoal.remote.etcd.namespace import Namespace
-from shoal.remote.etcd.results import event
-from shoal.remote.etcd.transport import RpcError
+from shoal.base.engine.mailbox import resolve
+from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.etcd.endpoints import Link
+from shoal.runtime.remote.etcd.namespace import Namespace
+from shoal.runtime.remote.etcd.results import event
+from shoal.runtime.remote.etcd.transport import RpcError
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.remote.base import needs_extra
+from shoal.runtime.remote.base import needs_extra
 
 if TYPE_CHECKING:
-    from shoal.remote.base import RemoteStore
-    from shoal.remote.postgresql.url import Login, PostgresqlUrl
+    from shoal.runtime.remote.base import RemoteStore
+    from shoal.runtime.remote.postgresql.url import Login, PostgresqlUrl
 
 
 class BackendFactory:
@@ -17,6 +17,6 @@ class BackendFactory:
     def create(self, name: str, url: PostgresqlUrl, timeout: float, login: Login) -> RemoteStore:
         """Return an unopened backend."""
         with needs_extra("postgresql://", "postgresql"):
-            from shoal.remote.postgresql.backend import PostgresqlBackend  # noqa: PLC0415
+            from shoal.runtime.remote.postgresql.backend import PostgresqlBackend  # noqa: PLC0415
 
         return PostgresqlBackend(name, url, timeout, login)

@@ -13,10 +13,10 @@ from contextlib import contextmanager, suppress
 from math import inf
 from typing import Any, Final
 
-from shoal.engine.mailbox import resolve
+from shoal.base.engine.mailbox import resolve
 from shoal.errors import ShoalError
-from shoal.remote.base import RemoteStore
-from shoal.remote.postgresql.sender import Sender
+from shoal.runtime.remote.base import RemoteStore
+from shoal.runtime.remote.postgresql.sender import Sender
 
 #: Maximum seconds between polls while notifications arrive. A hint can ask for an earlier poll.
 LISTENING_INTERVAL = 5.0

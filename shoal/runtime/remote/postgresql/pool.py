@@ -9,14 +9,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.errors import Refused
-from shoal.remote.base import RemoteStore
-from shoal.remote.postgresql import schema, setup
-from shoal.remote.postgresql.connection import SETUP_TIME, Connection, check_login
-from shoal.remote.postgresql.hints import Hints
-from shoal.remote.postgresql.link import Failure
-from shoal.remote.postgresql.sender import Sender
+from shoal.runtime.remote.base import RemoteStore
+from shoal.runtime.remote.postgresql import schema, setup
+from shoal.runtime.remote.postgresql.connection import SETUP_TIME, Connection, check_login
+from shoal.runtime.remote.postgresql.hints import Hints
+from shoal.runtime.remote.postgresql.link import Failure
+from shoal.runtime.remote.postgresql.sender import Sender
 
 LOGGER = logging.getLogger("shoal.node")
 

@@ -15,14 +15,14 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar
 from uuid import uuid4
 
+from shoal.base.engine.mailbox import resolve
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
 from shoal.coordination.lease import boot_time
-from shoal.engine.mailbox import resolve
 from shoal.errors import NotRunning, Refused
-from shoal.remote.base import CLOSED, RemoteStore
-from shoal.remote.inline import move_to_loop
-from shoal.remote.postgresql.link import Failure, Link, Unfinished
-from shoal.remote.postgresql.requests import Op
+from shoal.runtime.remote.base import CLOSED, RemoteStore
+from shoal.runtime.remote.inline import move_to_loop
+from shoal.runtime.remote.postgresql.link import Failure, Link, Unfinished
+from shoal.runtime.remote.postgresql.requests import Op
 
 #: Seconds after which the client abandons a connection that has not responded. This exceeds
 #: two waits of `lock_timeout`, so that abandoned statements do not pile up. A timeout doubles it.

@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from shoal.errors import Refused
-from shoal.remote.postgresql import schema
-from shoal.remote.postgresql.connection import Connection
-from shoal.remote.postgresql.link import Failure
+from shoal.runtime.remote.postgresql import schema
+from shoal.runtime.remote.postgresql.connection import Connection
+from shoal.runtime.remote.postgresql.link import Failure
 
 #: The errors for a missing schema or table.
 _MISSING: Final = ("3F000", "42P01")

@@ -1,4 +1,4 @@
-"""The program of a test server's child process; see `shoal.frontend.child`."""
+"""The program of a test server's child process; see `shoal.runtime.servers.common.child`."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from importlib import invalidate_caches
 from queue import SimpleQueue
 from typing import Any, Final
 
-from shoal.frontend.child import receive, send
-from shoal.frontend.hosting import Host
+from shoal.runtime.servers.common.child import receive, send
+from shoal.runtime.servers.common.hosting import Host
 
 #: Seconds for an orderly shutdown once the parent has gone.
 GRACE: Final = 3.0

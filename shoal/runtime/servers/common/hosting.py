@@ -17,20 +17,20 @@ from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from memberlist import Address
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.sockets import tcp_socket
+from shoal.base.platforms import SHARES_RESERVED_PORTS, reuse_address, run_server
 from shoal.errors import NotRunning
-from shoal.frontend.faults import Faults
-from shoal.frontend.server import FrontendServer
-from shoal.net.sockets import tcp_socket
-from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address, run_server
-from shoal.remote.base import needs_extra
+from shoal.runtime.remote.base import needs_extra
+from shoal.runtime.servers.common.faults import Faults
+from shoal.runtime.servers.common.server import FrontendServer
 
 #: The module that defines `Hosted`, a subclass of `HostedServer`, for each kind of server.
 KINDS: Final = {
-    "consul": "shoal.consul.hosting",
-    "etcd": "shoal.etcd.hosting",
-    "shoal": "shoal.frontend.node_hosting",
-    "zookeeper": "shoal.zookeeper.hosting",
+    "consul": "shoal.runtime.servers.consul.hosting",
+    "etcd": "shoal.runtime.servers.etcd.hosting",
+    "shoal": "shoal.runtime.servers.common.node_hosting",
+    "zookeeper": "shoal.runtime.servers.zookeeper.hosting",
 }
 
 LOOPBACK: Final = "127.0.0.1"

@@ -13,17 +13,17 @@ from raft import Raft, Role
 from raft.discovery.roster import keeps_quorum
 from raft.statemachine import ReplicatedStateMachine
 from shoal.errors import NotRunning, Refused
-from shoal.frontend.replica import FrontendReplica
-from shoal.net.turns import loop_turns
-from shoal.node.client.local import Pending
-from shoal.node.client.pending import Decode, plain
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.embedded import EmbeddedNode
-from shoal.node.platform import InlinePlatform
-from shoal.node.readable import until_readable
-from shoal.node.server.metrics import Timings
-from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.wire.batches import Batching
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.node.client.local import Pending
+from shoal.runtime.node.client.pending import Decode, plain
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.embedded import EmbeddedNode
+from shoal.runtime.node.platform import InlinePlatform
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.node.server.metrics import Timings
+from shoal.runtime.node.state.replicated_store import ReplicatedStore
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.servers.common.replica import FrontendReplica
 
 #: Seconds to wait for all initial servers to appear. After this time, a majority of the initial
 #: servers may bootstrap a new cluster. The delay also lets servers with empty disks find a server

@@ -9,12 +9,12 @@ from typing import Any
 from weakref import WeakSet
 
 from memberlist import Address
-from shoal.frontend.faults import Faults, FaultyProtocol
-from shoal.frontend.hosting import LOOPBACK, HostedServer
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.node import Node
-from shoal.node.server.server import StoreServer
-from shoal.node.state.versions import INITIAL
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.node import Node
+from shoal.runtime.node.server.server import StoreServer
+from shoal.runtime.node.state.versions import INITIAL
+from shoal.runtime.servers.common.faults import Faults, FaultyProtocol
+from shoal.runtime.servers.common.hosting import LOOPBACK, HostedServer
 
 _servers: WeakSet[_Server] = WeakSet()
 

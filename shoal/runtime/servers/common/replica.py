@@ -13,10 +13,10 @@ from typing import Final
 from kvstore.codec.codec import encode_result, read_command
 from kvstore.config import TIME_MAX, Config
 from kvstore.store import Store
-from shoal.node.state.replica import Replica
-from shoal.node.wire.batches import commands_in
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Refused
+from shoal.runtime.node.state.replica import Replica
+from shoal.runtime.node.wire.batches import commands_in
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done, Refused
 
 #: The prefix byte that marks an etcd or ZooKeeper request. No `kvstore` command begins with this
 #: byte, because msgpack never uses 0xC1.

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from shoal.errors import ShoalError
-from shoal.frontend.server import FrontendServer
-from shoal.node import core
+from shoal.runtime.node import core
+from shoal.runtime.servers.common.server import FrontendServer
 
 LOGGER = logging.getLogger("shoal.node")
 

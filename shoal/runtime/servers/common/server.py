@@ -13,12 +13,12 @@ from ipaddress import ip_address
 from typing import Any, ClassVar, Self
 
 from memberlist import Address
+from shoal.base.net.listeners import Acceptor
+from shoal.base.net.sockets import tcp_listener
 from shoal.drivers.shared import find_own
 from shoal.errors import CannotStart, NotRunning, describe_os_error
-from shoal.frontend.faults import Faults, FaultyProtocol
-from shoal.frontend.node import FrontendNode
-from shoal.net.listeners import Acceptor
-from shoal.net.sockets import tcp_listener
+from shoal.runtime.servers.common.faults import Faults, FaultyProtocol
+from shoal.runtime.servers.common.node import FrontendNode
 
 
 class FrontendServer(ABC):

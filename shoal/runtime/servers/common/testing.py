@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from math import inf
 from typing import Any, Protocol
 
-from shoal.frontend.child import child_process
+from shoal.runtime.servers.common.child import child_process
 
 
 class Control(Protocol):
-    """A `shoal.frontend.hosting.Host`, or a child process that has one."""
+    """A `shoal.runtime.servers.common.hosting.Host`, or a child process that has one."""
 
     @property
     def addresses(self) -> list[tuple[str, int]]: ...
@@ -100,7 +100,7 @@ class RunningServer:
 
 @contextmanager
 def run_server(kind: str, servers: int, options: Mapping[str, Any]) -> Iterator[RunningServer]:
-    """Run servers of a kind in `shoal.frontend.hosting.KINDS` in a child process."""
+    """Run servers of a kind in `shoal.runtime.servers.common.hosting.KINDS` in a child process."""
     with child_process(kind) as child:
         child.call("open", kind, servers, options)
         yield RunningServer(child, "shoal" if kind == "shoal" else "http")

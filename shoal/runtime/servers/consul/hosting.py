@@ -11,13 +11,13 @@ from typing import Any, Final
 from attrs import evolve
 
 from memberlist import Address
-from shoal import timeouts
-from shoal.consul.agent.keys import tokens
-from shoal.consul.agent.serving import ServingAgent
-from shoal.consul.agent.settings import Settings
-from shoal.consul.web.connections import LimitedServer
-from shoal.frontend.faults import Faults, FaultyProtocol
-from shoal.frontend.hosting import LOOPBACK, HostedServer
+from shoal.base import timeouts
+from shoal.runtime.servers.common.faults import Faults, FaultyProtocol
+from shoal.runtime.servers.common.hosting import LOOPBACK, HostedServer
+from shoal.runtime.servers.consul.agent.keys import tokens
+from shoal.runtime.servers.consul.agent.serving import ServingAgent
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.web.connections import LimitedServer
 
 #: Seconds to wait until the agent is ready.
 START_TIMEOUT: Final = 30.0

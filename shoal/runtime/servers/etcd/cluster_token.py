@@ -18,17 +18,17 @@ from hashlib import sha256
 from typing import Final
 
 from memberlist import Node
+from shoal.base.net.addresses import format_address
+from shoal.base.net.listeners import RareWarnings
 from shoal.errors import CannotStart, ShoalError, describe_os_error
-from shoal.etcd.services.backend import EtcdNode
-from shoal.etcd.services.cluster import PEER_TAG
-from shoal.etcd.settings import Settings
-from shoal.etcd.state.members import announced
-from shoal.member.remote_member import decode_member
-from shoal.net.addresses import format_address
-from shoal.net.listeners import RareWarnings
-from shoal.node.cluster.lineage import are_related
-from shoal.node.cluster.server_tag import TAG, parse_server
-from shoal.serf.files import replace
+from shoal.runtime.member.remote_member import decode_member
+from shoal.runtime.node.cluster.lineage import are_related
+from shoal.runtime.node.cluster.server_tag import TAG, parse_server
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.etcd.services.backend import EtcdNode
+from shoal.runtime.servers.etcd.services.cluster import PEER_TAG
+from shoal.runtime.servers.etcd.settings import Settings
+from shoal.runtime.servers.etcd.state.members import announced
 
 LOGGER = logging.getLogger("shoal.etcd")
 

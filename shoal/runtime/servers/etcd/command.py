@@ -13,19 +13,23 @@ from pathlib import Path
 from typing import Final
 
 from shoal import __version__
+from shoal.base.platforms import allow_many_files
 from shoal.errors import CannotStart
-from shoal.etcd.configuration.flags import ConfigurationError, read_settings, unknown_variables
-from shoal.etcd.configuration.table import rows
-from shoal.etcd.services.backend import VERSION
-from shoal.etcd.serving import Server
-from shoal.etcd.settings import Settings, make_settings
-from shoal.etcd.snapshots.restoring import prepare
-from shoal.frontend.restarts import serve
-from shoal.platforms import allow_many_files
-from shoal.process.garbage import collect_less_often
-from shoal.process.logs import printed_log
-from shoal.process.run import run
-from shoal.process.systemd import notify
+from shoal.runtime.process.garbage import collect_less_often
+from shoal.runtime.process.logs import printed_log
+from shoal.runtime.process.run import run
+from shoal.runtime.process.systemd import notify
+from shoal.runtime.servers.common.restarts import serve
+from shoal.runtime.servers.etcd.configuration.flags import (
+    ConfigurationError,
+    read_settings,
+    unknown_variables,
+)
+from shoal.runtime.servers.etcd.configuration.table import rows
+from shoal.runtime.servers.etcd.services.backend import VERSION
+from shoal.runtime.servers.etcd.serving import Server
+from shoal.runtime.servers.etcd.settings import Settings, make_settings
+from shoal.runtime.servers.etcd.snapshots.restoring import prepare
 
 LOGGER = logging.getLogger("shoal.etcd")
 

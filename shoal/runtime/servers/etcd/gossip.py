@@ -21,16 +21,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from memberlist import Address
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
+from shoal.base.net.certificates import Certificates, FileCertificates
+from shoal.base.net.listeners import Acceptor, streams
+from shoal.base.net.tls import HELLO, TlsStream
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, describe_os_error
-from shoal.etcd.settings import Settings
-from shoal.frontend.node import FrontendNode
-from shoal.net.addresses import format_address
-from shoal.net.certificates import Certificates, FileCertificates
-from shoal.net.listeners import Acceptor, streams
-from shoal.net.tls import HELLO, TlsStream
-from shoal.serf.files import FileError, read_keyring, write_keyring
+from shoal.runtime.serf.files import FileError, read_keyring, write_keyring
+from shoal.runtime.servers.common.node import FrontendNode
+from shoal.runtime.servers.etcd.settings import Settings
 
 LOGGER = logging.getLogger("shoal.etcd")
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.etcd.serving import Server
-from shoal.etcd.settings import make_settings
-from shoal.frontend.hosting import LOOPBACK, HostedFrontend
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
+from shoal.runtime.servers.common.hosting import LOOPBACK, HostedFrontend
+from shoal.runtime.servers.etcd.serving import Server
+from shoal.runtime.servers.etcd.settings import make_settings
 
 
 class Hosted(HostedFrontend):

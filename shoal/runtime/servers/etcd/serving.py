@@ -16,39 +16,39 @@ from aiohttp import web
 
 import raft
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
+from shoal.base.net.addresses import format_address
+from shoal.base.net.sockets import unix_listener
 from shoal.errors import CannotStart
-from shoal.etcd.cluster_token import ClusterToken
-from shoal.etcd.gossip import agree_on_key, known_key
-from shoal.etcd.services.backend import Backend, EtcdNode
-from shoal.etcd.services.cluster import (
+from shoal.runtime.net.local_address import has
+from shoal.runtime.servers.common.faults import Faults
+from shoal.runtime.servers.common.server import FrontendServer, bind, listening
+from shoal.runtime.servers.etcd.cluster_token import ClusterToken
+from shoal.runtime.servers.etcd.gossip import agree_on_key, known_key
+from shoal.runtime.servers.etcd.services.backend import Backend, EtcdNode
+from shoal.runtime.servers.etcd.services.cluster import (
     CLIENT_TAG,
     PEER_TAG,
     Cluster,
 )
-from shoal.etcd.services.compaction import compact_always
-from shoal.etcd.services.corruption import raise_alarms
-from shoal.etcd.services.keys import Keys
-from shoal.etcd.services.leadership import LeaderGuard
-from shoal.etcd.services.maintenance import Maintenance
-from shoal.etcd.services.recipes import Recipes
-from shoal.etcd.services.reflection import Reflection
-from shoal.etcd.services.users import Auth
-from shoal.etcd.services.watches import Watching
-from shoal.etcd.services.web_tokens import SigningKey, WebTokens
-from shoal.etcd.settings import Settings, Url
-from shoal.etcd.snapshots.restoring import refuse_foreign, restore
-from shoal.etcd.web.calls import Method, Telemetry
-from shoal.etcd.web.gateway import Gateway
-from shoal.etcd.web.metrics import metrics
-from shoal.etcd.web.origins import cors_headers, refusal
-from shoal.etcd.web.pages import answer_page
-from shoal.etcd.web.port import Port
-from shoal.etcd.web.tls import tls_context
-from shoal.frontend.faults import Faults
-from shoal.frontend.server import FrontendServer, bind, listening
-from shoal.net.addresses import format_address
-from shoal.net.local_address import has
-from shoal.net.sockets import unix_listener
+from shoal.runtime.servers.etcd.services.compaction import compact_always
+from shoal.runtime.servers.etcd.services.corruption import raise_alarms
+from shoal.runtime.servers.etcd.services.keys import Keys
+from shoal.runtime.servers.etcd.services.leadership import LeaderGuard
+from shoal.runtime.servers.etcd.services.maintenance import Maintenance
+from shoal.runtime.servers.etcd.services.recipes import Recipes
+from shoal.runtime.servers.etcd.services.reflection import Reflection
+from shoal.runtime.servers.etcd.services.users import Auth
+from shoal.runtime.servers.etcd.services.watches import Watching
+from shoal.runtime.servers.etcd.services.web_tokens import SigningKey, WebTokens
+from shoal.runtime.servers.etcd.settings import Settings, Url
+from shoal.runtime.servers.etcd.snapshots.restoring import refuse_foreign, restore
+from shoal.runtime.servers.etcd.web.calls import Method, Telemetry
+from shoal.runtime.servers.etcd.web.gateway import Gateway
+from shoal.runtime.servers.etcd.web.metrics import metrics
+from shoal.runtime.servers.etcd.web.origins import cors_headers, refusal
+from shoal.runtime.servers.etcd.web.pages import answer_page
+from shoal.runtime.servers.etcd.web.port import Port
+from shoal.runtime.servers.etcd.web.tls import tls_context
 
 LOGGER = logging.getLogger("shoal.etcd")
 

@@ -9,13 +9,18 @@ from urllib.parse import urlsplit
 
 from attrs import frozen
 
-from shoal.etcd.configuration.auth_token import JwtOptions, read_auth_token
-from shoal.etcd.configuration.flags import ConfigurationError, Given, effective, is_on
-from shoal.etcd.configuration.retention import Retention, read_retention
-from shoal.etcd.configuration.table import SETTINGS
-from shoal.member.options import Profile
-from shoal.net.addresses import format_address
-from shoal.parsing.durations import SECOND, parse_duration
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.runtime.member.options import Profile
+from shoal.runtime.servers.etcd.configuration.auth_token import JwtOptions, read_auth_token
+from shoal.runtime.servers.etcd.configuration.flags import (
+    ConfigurationError,
+    Given,
+    effective,
+    is_on,
+)
+from shoal.runtime.servers.etcd.configuration.retention import Retention, read_retention
+from shoal.runtime.servers.etcd.configuration.table import SETTINGS
 
 #: The address that is bound for the host name `localhost`.
 _LOCALHOST: Final = "127.0.0.1"

@@ -11,15 +11,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from shoal.frontend.restarts import serve
-from shoal.net.addresses import format_address
-from shoal.platforms import allow_many_files
-from shoal.process.garbage import collect_less_often
-from shoal.process.logs import printed_log
-from shoal.process.run import run
-from shoal.zookeeper.originals.importing import import_directory
-from shoal.zookeeper.serving import Server
-from shoal.zookeeper.settings import Settings, read_settings
+from shoal.base.net.addresses import format_address
+from shoal.base.platforms import allow_many_files
+from shoal.runtime.process.garbage import collect_less_often
+from shoal.runtime.process.logs import printed_log
+from shoal.runtime.process.run import run
+from shoal.runtime.servers.common.restarts import serve
+from shoal.runtime.servers.zookeeper.originals.importing import import_directory
+from shoal.runtime.servers.zookeeper.serving import Server
+from shoal.runtime.servers.zookeeper.settings import Settings, read_settings
 
 LOGGER = logging.getLogger("shoal.zookeeper")
 

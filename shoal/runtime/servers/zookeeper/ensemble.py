@@ -14,13 +14,13 @@ import memberlist
 import raft
 from raft.discovery.peers import Stage
 from raft.discovery.roster import Assignment
+from shoal.base.net.addresses import format_address
 from shoal.errors import CannotStart
-from shoal.frontend.node import FrontendNode
-from shoal.net.addresses import format_address
-from shoal.node.cluster.lineage import are_related
-from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
-from shoal.zookeeper.state.replica import ZookeeperReplica, encode_request
-from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
+from shoal.runtime.node.cluster.lineage import are_related
+from shoal.runtime.servers.common.node import FrontendNode
+from shoal.runtime.servers.zookeeper.settings import EVERYWHERE, Member, Settings
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica, encode_request
+from shoal.runtime.servers.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 
 #: Seconds after which a request to the ensemble fails. The client's connection is then closed, and
 #: the client tries another server.

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from shoal.frontend.hosting import LOOPBACK, HostedFrontend
-from shoal.zookeeper.serving import Server
-from shoal.zookeeper.settings import make_settings
+from shoal.runtime.servers.common.hosting import LOOPBACK, HostedFrontend
+from shoal.runtime.servers.zookeeper.serving import Server
+from shoal.runtime.servers.zookeeper.settings import make_settings
 
 
 class Hosted(HostedFrontend):

@@ -8,19 +8,19 @@ from functools import partial
 import memberlist
 from memberlist import Address
 from raft.discovery.peers import server_name
+from shoal.base.net.addresses import format_address
 from shoal.errors import CannotStart
-from shoal.frontend.faults import Faults
-from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
-from shoal.net.addresses import format_address
-from shoal.zookeeper.clients.connection import Connection
-from shoal.zookeeper.clients.figures import Figures
-from shoal.zookeeper.clients.pages import command_page
-from shoal.zookeeper.clients.sessions import Sessions
-from shoal.zookeeper.clients.words import answer_word
-from shoal.zookeeper.ensemble import make_node
-from shoal.zookeeper.originals.files import find_files
-from shoal.zookeeper.settings import Settings
+from shoal.runtime.servers.common.faults import Faults
+from shoal.runtime.servers.common.server import FrontendServer, bind, listening
+from shoal.runtime.servers.zookeeper.clients.connection import Connection
+from shoal.runtime.servers.zookeeper.clients.figures import Figures
+from shoal.runtime.servers.zookeeper.clients.pages import command_page
+from shoal.runtime.servers.zookeeper.clients.sessions import Sessions
+from shoal.runtime.servers.zookeeper.clients.words import answer_word
+from shoal.runtime.servers.zookeeper.ensemble import make_node
+from shoal.runtime.servers.zookeeper.originals.files import find_files
+from shoal.runtime.servers.zookeeper.settings import Settings
 
 LOGGER = logging.getLogger("shoal.zookeeper")
 

@@ -17,15 +17,15 @@ from attrs import field, frozen
 
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from memberlist import Address
-from shoal.net.addresses import format_address
-from shoal.parsing.text import read_text_file
-from shoal.zookeeper.configuration.tls import (
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.servers.zookeeper.configuration.tls import (
     ClientTls,
     QuorumTls,
     read_client_tls,
     read_quorum_tls,
 )
-from shoal.zookeeper.configuration.values import (
+from shoal.runtime.servers.zookeeper.configuration.values import (
     PORT_MAX,
     ConfigurationError,
     Values,
@@ -34,7 +34,7 @@ from shoal.zookeeper.configuration.values import (
     read_text,
     system_properties,
 )
-from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
+from shoal.runtime.servers.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 
 __all__ = ["ConfigurationError", "Member", "Security", "Settings", "make_settings", "read_settings"]
 

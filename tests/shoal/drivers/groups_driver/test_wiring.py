@@ -12,9 +12,8 @@ from raft import Config
 from raft.groups.monitoring.heartbeats import HEARTBEAT_PREFIX
 from raft.statemachine import FailureCode, MemoryStorage
 from raft.wal import GroupStorage
-from shoal.disk import LogDirectory
+from shoal.disk import LogDirectory, log_directory
 from shoal.drivers import CallTransport, GroupsDriver
-from shoal.storage import log_directory
 from tests.support.groups_drivers import ABC, Hosts, alone
 from tests.support.raft_drivers import Disk, Total, failure, idle, run, value, virtual
 

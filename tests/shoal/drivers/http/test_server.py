@@ -14,10 +14,10 @@ import pytest
 from aiohttp import web
 
 from raft import Config
+from shoal.base.net import listeners
+from shoal.base.net.certificates import Pair
 from shoal.drivers.http import availability, connections, serve_clients, transfers
 from shoal.drivers.http.routes import Routes
-from shoal.net import listeners
-from shoal.net.certificates import Pair
 from tests.support.http_clients import (
     COUNT,
     HOST,

@@ -10,9 +10,9 @@ import pytest
 from raft import Config
 from raft.codec import encode
 from raft.messages import ReadIndex
+from shoal.base.net import sockets
 from shoal.drivers import resolver
 from shoal.drivers.tcp_transport.frames import Greeting
-from shoal.net import sockets
 from tests.support.call_transports import noise
 from tests.support.raft_drivers import virtual
 from tests.support.tcp_transports import (

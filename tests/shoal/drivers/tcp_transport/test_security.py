@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from memberlist import Keyring
+from shoal.base.net.certificates import FileCertificates
 from shoal.drivers import TcpTransport
-from shoal.net.certificates import FileCertificates
 from tests.support.raft_drivers import Total, alone, virtual
 from tests.support.tcp_transports import (
     KEY,

@@ -4,6 +4,6 @@ The command `shoal cluster` runs the demonstration. The module `play` injects th
 runs one member, and `timeline` prints the events.
 """
 
-from shoal.demos.cluster.play import Options, run
+from shoal.runtime.command.demos.cluster.play import Options, run
 
 __all__ = ["Options", "run"]

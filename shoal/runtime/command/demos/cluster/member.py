@@ -19,11 +19,11 @@ from memberlist import (
     UserStateReceived,
 )
 from serfevents import encode_tags
-from shoal import timeouts
-from shoal.demos.cluster.freezable import Freezable
-from shoal.demos.cluster.serf_protocol import SERF_VERSIONS, SerfGuest
-from shoal.demos.cluster.timeline import Timeline
+from shoal.base import timeouts
 from shoal.drivers.asyncio_driver import Driver
+from shoal.runtime.command.demos.cluster.freezable import Freezable
+from shoal.runtime.command.demos.cluster.serf_protocol import SERF_VERSIONS, SerfGuest
+from shoal.runtime.command.demos.cluster.timeline import Timeline
 
 #: The value of `Member.fate` before the member's first start.
 NEVER = "never started"

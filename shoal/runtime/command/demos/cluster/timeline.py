@@ -26,8 +26,8 @@ from memberlist import (
     StreamRejected,
     SuspicionConfirmed,
 )
-from shoal.net.addresses import format_address
-from shoal.process.terminal import say
+from shoal.base.net.addresses import format_address
+from shoal.runtime.process.terminal import say
 
 
 class Timeline:

@@ -12,7 +12,7 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from shoal.demos.coordinates.study import Curve
+from shoal.runtime.command.demos.coordinates.study import Curve
 from vivaldi import Coordinate
 from vivaldi.testing import Simulation, relative_errors
 

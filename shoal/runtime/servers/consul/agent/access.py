@@ -12,11 +12,11 @@ from typing import Final
 
 from kvstore.acl.authorizer import Authorizer
 from kvstore.acl.rules import Policy, Rule
-from shoal.consul.agent.state_client import NO_LEADER, StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import rights
-from shoal.consul.state.access import EVERYTHING, READ, WRITE, Access
-from shoal.consul.web.request import Reading
+from shoal.runtime.servers.consul.agent.state_client import NO_LEADER, StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import rights
+from shoal.runtime.servers.consul.state.access import EVERYTHING, READ, WRITE, Access
+from shoal.runtime.servers.consul.web.request import Reading
 
 #: Seconds for which a client agent caches a token's permissions. Source: Consul's `token_ttl`.
 CACHE_TIME: Final = 30.0

@@ -19,7 +19,7 @@ from typing import Any, Final, TypeAlias
 import ifaddr
 from attrs import frozen
 
-from shoal.net.local_address import own_host
+from shoal.runtime.net.local_address import own_host
 
 LOGGER = logging.getLogger("shoal.consul.addresses")
 

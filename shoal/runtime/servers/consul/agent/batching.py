@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from shoal.consul.state import catalog, coordinates, keys, sessions, transactions
-from shoal.consul.state.calls import Call, name_of
-from shoal.node.wire.batches import Batching
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.servers.consul.state import catalog, coordinates, keys, sessions, transactions
+from shoal.runtime.servers.consul.state.calls import Call, name_of
 
 _Writes: TypeAlias = tuple[Callable[..., object], ...]
 

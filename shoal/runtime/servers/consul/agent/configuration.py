@@ -16,27 +16,33 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from shoal.consul.agent.addresses import expand, read_hosts
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.files import FORMATS, read_files, read_hcl
-from shoal.consul.agent.flags import FlagError, parse_flags
-from shoal.consul.agent.journal import LEVELS
-from shoal.consul.agent.keys import DEFINITIONS, KEYS, TOKEN_NAMES, Key, is_given
-from shoal.consul.agent.options import LAN_PORT, keyring_file, with_port
-from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
-from shoal.consul.agent.tls_blocks import BLOCKS, resolve_tls
-from shoal.consul.agent.unsupported import (
+from shoal.base.parsing.values import merge, read_flag
+from shoal.runtime.servers.consul.agent.addresses import expand, read_hosts
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.files import FORMATS, read_files, read_hcl
+from shoal.runtime.servers.consul.agent.flags import FlagError, parse_flags
+from shoal.runtime.servers.consul.agent.journal import LEVELS
+from shoal.runtime.servers.consul.agent.keys import DEFINITIONS, KEYS, TOKEN_NAMES, Key, is_given
+from shoal.runtime.servers.consul.agent.options import LAN_PORT, keyring_file, with_port
+from shoal.runtime.servers.consul.agent.settings import REQUEST_BYTES_MAX, Settings
+from shoal.runtime.servers.consul.agent.tls_blocks import BLOCKS, resolve_tls
+from shoal.runtime.servers.consul.agent.unsupported import (
     FLAGS_WITHOUT_EFFECT,
     PROMISES,
     SHOWN_ONLY,
     SWITCHES_WITHOUT_EFFECT,
     WITHOUT_EFFECT,
 )
-from shoal.consul.agent.watches import read_watch
-from shoal.consul.rules.definitions import CHECK, SERVICE, Invalid, check_meta, ignored_fields
-from shoal.consul.rules.dns_config import read_dns_config, split_recursor
-from shoal.consul.rules.shapes import Malformed, UnknownField
-from shoal.parsing.values import merge, read_flag
+from shoal.runtime.servers.consul.agent.watches import read_watch
+from shoal.runtime.servers.consul.rules.definitions import (
+    CHECK,
+    SERVICE,
+    Invalid,
+    check_meta,
+    ignored_fields,
+)
+from shoal.runtime.servers.consul.rules.dns_config import read_dns_config, split_recursor
+from shoal.runtime.servers.consul.rules.shapes import Malformed, UnknownField
 
 _BY_FLAG: Final = {key.flag: key for key in KEYS if key.flag}
 _BY_KEY: Final = {key.key: key for key in KEYS}

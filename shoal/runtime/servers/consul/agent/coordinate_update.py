@@ -8,10 +8,10 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import coordinates
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import coordinates
 
 LOGGER = logging.getLogger("shoal.consul.place")
 

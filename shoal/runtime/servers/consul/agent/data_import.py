@@ -16,10 +16,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.consul.agent.local import LocalState
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.definitions import CHECK, SERVICE, read_service, validate_check
-from shoal.consul.rules.shapes import Shape
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.definitions import (
+    CHECK,
+    SERVICE,
+    read_service,
+    validate_check,
+)
+from shoal.runtime.servers.consul.rules.shapes import Shape
 
 LOGGER = logging.getLogger("shoal.consul.data_import")
 

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import asdict
 
-from shoal.consul.agent.node import VERSION
-from shoal.consul.rules.text import without_password
-from shoal.net.addresses import format_address
-from shoal.parsing.durations import SECOND, format_duration
+from shoal.base.net.addresses import format_address
+from shoal.base.parsing.durations import SECOND, format_duration
+from shoal.runtime.servers.consul.agent.node import VERSION
+from shoal.runtime.servers.consul.rules.text import without_password
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _HIDDEN: Final = "hidden"
 

@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.settings import Settings
-from shoal.net.authority import certify, trust
-from shoal.net.certificates import mutual_contexts
-from shoal.net.tls import TlsStream
+from shoal.base.net.authority import certify, trust
+from shoal.base.net.certificates import mutual_contexts
+from shoal.base.net.tls import TlsStream
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.settings import Settings
 
 #: A function that returns the current gossip keys, with the primary key first.
 Keys: TypeAlias = Callable[[], Sequence[bytes]]

@@ -14,12 +14,12 @@ from typing import Any, Final
 import msgpack
 
 from serfevents import PayloadTooLarge, UserEventReceived
-from shoal import timeouts
-from shoal.consul.agent.local import LocalState
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.expressions import BadExpression, compile_expression
+from shoal.base import timeouts
 from shoal.errors import Refused
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.expressions import BadExpression, compile_expression
 
 LOGGER = logging.getLogger("shoal.consul.events")
 

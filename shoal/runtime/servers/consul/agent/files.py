@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from kvstore.acl.hcl import Item, Value
 from kvstore.acl.language import read_items
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.parsing.text import read_text_file
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
 
 FORMATS: Final = frozenset({"hcl", "json"})
 

@@ -10,18 +10,18 @@ from typing import Any, Final
 
 from serfevents import Member as Peer
 from serfevents import Status
-from shoal.consul.agent.node import VERSION, ConsulNode
-from shoal.consul.agent.options import read_port
-from shoal.consul.agent.state_client import NO_LEADER, StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import members
-from shoal.consul.state.access import EVERYTHING
-from shoal.consul.state.inventory import find_node, find_service
-from shoal.consul.state.reader import Reader
-from shoal.consul.state.registering import shape_service
-from shoal.consul.state.replica import ConsulReplica
-from shoal.consul.state.tree import Record
-from shoal.node.readable import until_readable
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.consul.agent.node import VERSION, ConsulNode
+from shoal.runtime.servers.consul.agent.options import read_port
+from shoal.runtime.servers.consul.agent.state_client import NO_LEADER, StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import members
+from shoal.runtime.servers.consul.state.access import EVERYTHING
+from shoal.runtime.servers.consul.state.inventory import find_node, find_service
+from shoal.runtime.servers.consul.state.reader import Reader
+from shoal.runtime.servers.consul.state.registering import shape_service
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.consul.state.tree import Record
 
 LOGGER = logging.getLogger("shoal.consul.gossip")
 

@@ -11,12 +11,12 @@ from typing import Any, Final
 
 from memberlist import Keyring
 from serfevents import KeyChange, KeysAnswered, Status
-from shoal.consul.rules.networks import Networks
 from shoal.errors import CannotStart
-from shoal.member.application import Application
-from shoal.member.core import MemberCore
+from shoal.runtime.member.application import Application
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.serf.files import FileError, read_keyring, write_keyring
+from shoal.runtime.servers.consul.rules.networks import Networks
 from shoal.serf.agent import StoreKeys
-from shoal.serf.files import FileError, read_keyring, write_keyring
 
 LOGGER = logging.getLogger("shoal.consul.keyring")
 

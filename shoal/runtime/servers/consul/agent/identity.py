@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from uuid import UUID, uuid4
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.parsing.text import read_text_file
-from shoal.serf.files import replace
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
 
 
 def node_id(directory: Path | None, given: str = "") -> str:

@@ -8,7 +8,7 @@ import time
 from collections.abc import AsyncGenerator
 from typing import Final
 
-from shoal.parsing.text import printable
+from shoal.base.parsing.text import printable
 
 #: Consul's names of log levels.
 LEVELS: Final = {

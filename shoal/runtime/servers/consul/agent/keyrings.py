@@ -11,12 +11,12 @@ import msgpack
 from attrs import astuple, frozen
 
 from serfevents import KeyChange, KeysAnswered
-from shoal.consul.agent.gossip_keys import GossipKeys
-from shoal.consul.errors import ConsulError
-from shoal.consul.wan.pool import WanPool
 from shoal.errors import ShoalError
-from shoal.node.client.client import StoreClient
-from shoal.node.wire.messages import RequestKind
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.servers.consul.agent.gossip_keys import GossipKeys
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.wan.pool import WanPool
 
 
 @frozen

@@ -13,8 +13,7 @@ from typing import Any, Final
 
 from attrs import frozen
 
-from shoal.consul.rules.autopilot import read_autopilot
-from shoal.parsing.values import (
+from shoal.base.parsing.values import (
     read_count,
     read_flag,
     read_seconds,
@@ -22,6 +21,7 @@ from shoal.parsing.values import (
     read_text,
     read_texts,
 )
+from shoal.runtime.servers.consul.rules.autopilot import read_autopilot
 
 
 def number(value: Any) -> int:

@@ -14,17 +14,17 @@ from uuid import uuid4
 from attrs import evolve
 
 from kvstore.commands import Configure
-from shoal import timeouts
-from shoal.consul.agent.gossip import CatalogKeeper
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.settings import Settings
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.autopilot import read_autopilot
-from shoal.consul.state import autopilot, servers, snapshots, tokens
-from shoal.consul.state.acl_gate import NOT_IN_EFFECT
-from shoal.consul.web.request import Reading
+from shoal.base import timeouts
 from shoal.errors import ShoalError
+from shoal.runtime.servers.consul.agent.gossip import CatalogKeeper
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.autopilot import read_autopilot
+from shoal.runtime.servers.consul.state import autopilot, servers, snapshots, tokens
+from shoal.runtime.servers.consul.state.acl_gate import NOT_IN_EFFECT
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.leader")
 

@@ -12,8 +12,8 @@ from typing import Final, Protocol, TypeAlias
 
 from attrs import define, field
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.definitions import Definition, kind_of
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.definitions import Definition, kind_of
 
 #: The ID prefix of the check that maintenance mode adds to a service, and the ID of the check that
 #: maintenance mode adds to the node.

@@ -14,9 +14,9 @@ import time
 from logging.handlers import BaseRotatingHandler
 from pathlib import Path
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.journal import Formatter
-from shoal.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.journal import Formatter
+from shoal.runtime.servers.consul.agent.settings import Settings
 
 
 class LogFile(BaseRotatingHandler):

@@ -19,15 +19,15 @@ from statistics import fmean, pstdev
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from raft import Role
-from shoal import platforms
-from shoal.consul.agent.servers import consensus
-from shoal.consul.state.tree import path
+from shoal.base import platforms
 from shoal.metrics import Distribution, Family, counter, gauge, render, summary
 from shoal.metrics.families import Labels
-from shoal.node.readable import until_readable
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.consul.agent.servers import consensus
+from shoal.runtime.servers.consul.state.tree import path
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: Distributions, keyed by metric name and then by labels.
 Observed: TypeAlias = dict[str, Mapping[Labels, Distribution]]

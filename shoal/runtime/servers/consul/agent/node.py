@@ -20,19 +20,19 @@ from raft import (
 from serfevents import Change as MemberChange
 from serfevents import Member as Peer
 from serfevents import MembersChanged
-from shoal.consul.agent.encryption import AgentCertificates, Keys
-from shoal.consul.agent.gossip_keys import GossipKeys
-from shoal.consul.state.acl_gate import AclGate
-from shoal.consul.state.replica import ConsulReplica
-from shoal.consul.state.tree import Record
+from shoal.base.net.certificates import Certificates
 from shoal.errors import NotRunning
-from shoal.net.certificates import Certificates
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.server_tag import TAG, parse_server
-from shoal.node.core import NodeCore
-from shoal.node.embedded import EmbeddedNode
-from shoal.node.platform import InlinePlatform
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.cluster.machine import NodeMachine
+from shoal.runtime.node.cluster.server_tag import TAG, parse_server
+from shoal.runtime.node.core import NodeCore
+from shoal.runtime.node.embedded import EmbeddedNode
+from shoal.runtime.node.platform import InlinePlatform
+from shoal.runtime.node.wire.responses import Answer
+from shoal.runtime.servers.consul.agent.encryption import AgentCertificates, Keys
+from shoal.runtime.servers.consul.agent.gossip_keys import GossipKeys
+from shoal.runtime.servers.consul.state.acl_gate import AclGate
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.consul.state.tree import Record
 
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"

@@ -9,13 +9,13 @@ from typing import Final
 import memberlist
 import raft
 from memberlist import parse_address
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.settings import Settings
-from shoal.consul.rules.definitions import Definition
-from shoal.consul.state.acl_gate import AclGate
-from shoal.member.options import Profile, gossip_config
-from shoal.net.addresses import format_address
-from shoal.node.wire.framing import ENTRY_BYTES_MAX
+from shoal.base.net.addresses import format_address
+from shoal.runtime.member.options import Profile, gossip_config
+from shoal.runtime.node.wire.framing import ENTRY_BYTES_MAX
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.rules.definitions import Definition
+from shoal.runtime.servers.consul.state.acl_gate import AclGate
 
 #: The default LAN gossip port.
 LAN_PORT: Final = 8301

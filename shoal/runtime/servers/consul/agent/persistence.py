@@ -16,9 +16,9 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.consul.agent.local import LocalCheck, LocalService, LocalState
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.checks import CRITICAL, seconds
+from shoal.runtime.servers.consul.agent.local import LocalCheck, LocalService, LocalState
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.checks import CRITICAL, seconds
 
 LOGGER = logging.getLogger("shoal.consul.persistence")
 

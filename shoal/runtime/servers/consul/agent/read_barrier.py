@@ -20,12 +20,12 @@ from collections.abc import Awaitable, Callable
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from shoal.consul.state.replica import LEASED
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Done
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Done
+from shoal.runtime.servers.consul.state.replica import LEASED
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.node import ConsulNode
+    from shoal.runtime.servers.consul.agent.node import ConsulNode
 
 #: Seconds that a follower waits for the leader's commit index. The follower then falls back to
 #: ReadIndex, which works even if the leader changes.

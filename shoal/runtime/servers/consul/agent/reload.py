@@ -7,11 +7,16 @@ from typing import Any, Final
 
 import attrs
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.keys import KEYS
-from shoal.consul.agent.local import LocalState
-from shoal.consul.agent.settings import Settings
-from shoal.consul.rules.definitions import Definition, Invalid, read_service, validate_check
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.keys import KEYS
+from shoal.runtime.servers.consul.agent.local import LocalState
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.rules.definitions import (
+    Definition,
+    Invalid,
+    read_service,
+    validate_check,
+)
 
 #: The settings that a reload applies. Other settings take effect at the agent's next start.
 RELOADED: Final = (

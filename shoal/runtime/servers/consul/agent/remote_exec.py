@@ -20,12 +20,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from shoal import timeouts
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import keys
-from shoal.consul.web.request import Reading
-from shoal.net.pipes import close_pipes, kill
+from shoal.base import timeouts
+from shoal.runtime.net.pipes import close_pipes, kill
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import keys
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.exec")
 

@@ -16,12 +16,12 @@ from typing import Any, Final
 import msgpack
 from attrs import define
 
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import mirroring
-from shoal.consul.wan.datacenters import Datacenters
-from shoal.consul.web.request import Reading
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import mirroring
+from shoal.runtime.servers.consul.wan.datacenters import Datacenters
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.replication")
 

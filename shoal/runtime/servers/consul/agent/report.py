@@ -10,14 +10,14 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from shoal import __version__
-from shoal.consul.agent.node import VERSION
-from shoal.consul.agent.servers import Consensus, consensus
-from shoal.consul.rules.definitions import kind_of
-from shoal.platforms import physical_memory
+from shoal.base.platforms import physical_memory
+from shoal.runtime.servers.consul.agent.node import VERSION
+from shoal.runtime.servers.consul.agent.servers import Consensus, consensus
+from shoal.runtime.servers.consul.rules.definitions import kind_of
 
 if TYPE_CHECKING:
     from raft import Raft
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: Go's names for CPU architectures.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import frozen
 
-from shoal.consul.agent.node import server_id
-from shoal.consul.agent.options import read_port
-from shoal.consul.state import servers
-from shoal.consul.web.request import Reading
-from shoal.net.addresses import format_address
+from shoal.base.net.addresses import format_address
+from shoal.runtime.servers.consul.agent.node import server_id
+from shoal.runtime.servers.consul.agent.options import read_port
+from shoal.runtime.servers.consul.state import servers
+from shoal.runtime.servers.consul.web.request import Reading
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 @frozen

@@ -5,12 +5,12 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 
-from shoal.consul.agent.agent import Agent
-from shoal.consul.agent.settings import Settings
-from shoal.consul.dns.server import DnsServer
-from shoal.consul.web.certificates import https_context
-from shoal.consul.web.connections import LimitedServer
-from shoal.consul.web.server import HttpServer
+from shoal.runtime.servers.consul.agent.agent import Agent
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.dns.server import DnsServer
+from shoal.runtime.servers.consul.web.certificates import https_context
+from shoal.runtime.servers.consul.web.connections import LimitedServer
+from shoal.runtime.servers.consul.web.server import HttpServer
 
 
 class ServingAgent(Agent):

@@ -9,14 +9,14 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
-from shoal import timeouts
-from shoal.consul.agent.local import Key, LocalCheck, LocalService, LocalState
-from shoal.consul.agent.state_client import NO_LEADER, StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.definitions import Definition
-from shoal.consul.state import catalog
-from shoal.consul.state.registering import shape_service
-from shoal.consul.web.request import Reading
+from shoal.base import timeouts
+from shoal.runtime.servers.consul.agent.local import Key, LocalCheck, LocalService, LocalState
+from shoal.runtime.servers.consul.agent.state_client import NO_LEADER, StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.definitions import Definition
+from shoal.runtime.servers.consul.state import catalog
+from shoal.runtime.servers.consul.state.registering import shape_service
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.sync")
 

@@ -17,14 +17,22 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from shoal.consul.checks import http
-from shoal.consul.command.main import execute, run
-from shoal.consul.command.watch import COMMAND
-from shoal.consul.command.watch import watch as wait_for_changes
-from shoal.consul.rules.checks import PASSING
-from shoal.consul.rules.shapes import FLAG, TEXT, Malformed, Shape, duration, map_of, texts
-from shoal.net.pipes import kill
-from shoal.platforms import kill_group
+from shoal.base.platforms import kill_group
+from shoal.runtime.net.pipes import kill
+from shoal.runtime.servers.consul.checks import http
+from shoal.runtime.servers.consul.command.main import execute, run
+from shoal.runtime.servers.consul.command.watch import COMMAND
+from shoal.runtime.servers.consul.command.watch import watch as wait_for_changes
+from shoal.runtime.servers.consul.rules.checks import PASSING
+from shoal.runtime.servers.consul.rules.shapes import (
+    FLAG,
+    TEXT,
+    Malformed,
+    Shape,
+    duration,
+    map_of,
+    texts,
+)
 
 LOGGER = logging.getLogger("shoal.consul.watches")
 

@@ -7,9 +7,17 @@ from typing import Any, Final
 
 import aiohttp
 
-from shoal.consul.checks import script
-from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
 from shoal.errors import describe_os_error
+from shoal.runtime.servers.consul.checks import script
+from shoal.runtime.servers.consul.rules.checks import (
+    CRITICAL,
+    PASSING,
+    WARNING,
+    Result,
+    Tail,
+    output_max,
+    seconds,
+)
 
 _SOCKET: Final = "unix:///var/run/docker.sock"
 _STATES: Final = {0: PASSING, 1: WARNING}

@@ -24,10 +24,10 @@ from h2.events import (
 )
 from h2.exceptions import ProtocolError
 
-from shoal import timeouts
-from shoal.consul.checks.tcp import tls, why
-from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
+from shoal.base import timeouts
 from shoal.errors import reduce_error
+from shoal.runtime.servers.consul.checks.tcp import tls, why
+from shoal.runtime.servers.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 
 TIMEOUT: Final = 10.0
 

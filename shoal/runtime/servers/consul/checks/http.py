@@ -19,10 +19,18 @@ from urllib.parse import SplitResult, quote, unquote_to_bytes, urljoin, urlsplit
 import h11
 from attrs import frozen
 
-from shoal import timeouts
-from shoal.consul.checks.tcp import tls, why
-from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
-from shoal.consul.rules.text import without_password
+from shoal.base import timeouts
+from shoal.runtime.servers.consul.checks.tcp import tls, why
+from shoal.runtime.servers.consul.rules.checks import (
+    CRITICAL,
+    PASSING,
+    WARNING,
+    Result,
+    Tail,
+    output_max,
+    seconds,
+)
+from shoal.runtime.servers.consul.rules.text import without_password
 
 TIMEOUT: Final = 10.0
 

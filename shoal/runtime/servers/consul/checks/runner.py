@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from attrs import define
 
-from shoal import timeouts
-from shoal.consul.agent.local import LocalCheck, LocalState
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.checks import docker, grpc, http, script, tcp
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.checks import (
+from shoal.base import timeouts
+from shoal.runtime.servers.consul.agent.local import LocalCheck, LocalState
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.checks import docker, grpc, http, script, tcp
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.checks import (
     CRITICAL,
     INTERVAL_MIN,
     OUTPUT_MAX,
@@ -28,8 +28,8 @@ from shoal.consul.rules.checks import (
     output_max,
     seconds,
 )
-from shoal.consul.state import health
-from shoal.consul.web.request import Reading
+from shoal.runtime.servers.consul.state import health
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.checks")
 

@@ -6,10 +6,18 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
-from shoal import timeouts
-from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
-from shoal.net.pipes import close_pipes, kill
-from shoal.parsing.durations import SECOND, format_duration
+from shoal.base import timeouts
+from shoal.base.parsing.durations import SECOND, format_duration
+from shoal.runtime.net.pipes import close_pipes, kill
+from shoal.runtime.servers.consul.rules.checks import (
+    CRITICAL,
+    PASSING,
+    WARNING,
+    Result,
+    Tail,
+    output_max,
+    seconds,
+)
 
 TIMEOUT: Final = 30.0
 

@@ -7,9 +7,9 @@ import ssl
 from collections.abc import Sequence
 from typing import Any, Final
 
-from shoal import timeouts
-from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
-from shoal.frontend.tls import GO_VERIFY_FLAGS
+from shoal.base import timeouts
+from shoal.runtime.servers.common.tls import GO_VERIFY_FLAGS
+from shoal.runtime.servers.consul.rules.checks import CRITICAL, PASSING, Result, seconds
 
 TIMEOUT: Final = 10.0
 

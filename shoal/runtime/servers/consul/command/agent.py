@@ -15,20 +15,20 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from shoal import platforms, timeouts
-from shoal.consul.agent.configuration import read_command_line
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.journal import Formatter, set_level
-from shoal.consul.agent.keys import KEYS
-from shoal.consul.agent.log_file import log_to_file
-from shoal.consul.agent.node import VERSION
-from shoal.consul.agent.reload import no_effect_warning
-from shoal.consul.agent.serving import ServingAgent
-from shoal.consul.agent.settings import Settings
-from shoal.consul.command.line import Command, Option, usage
+from shoal.base import platforms, timeouts
 from shoal.errors import ShoalError
-from shoal.process.garbage import collect_less_often
-from shoal.process.systemd import notify
+from shoal.runtime.process.garbage import collect_less_often
+from shoal.runtime.process.systemd import notify
+from shoal.runtime.servers.consul.agent.configuration import read_command_line
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.journal import Formatter, set_level
+from shoal.runtime.servers.consul.agent.keys import KEYS
+from shoal.runtime.servers.consul.agent.log_file import log_to_file
+from shoal.runtime.servers.consul.agent.node import VERSION
+from shoal.runtime.servers.consul.agent.reload import no_effect_warning
+from shoal.runtime.servers.consul.agent.serving import ServingAgent
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.command.line import Command, Option, usage
 
 LOGGER = logging.getLogger("shoal.consul")
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 from typing import Any, Final
 
-from shoal.consul.command.columns import columns, pairs
-from shoal.consul.command.line import Command, Line, Option
-from shoal.parsing.text import printable
+from shoal.base.parsing.text import printable
+from shoal.runtime.servers.consul.command.columns import columns, pairs
+from shoal.runtime.servers.consul.command.line import Command, Line, Option
 
 ABOUT: Final = "Lists datacenters, nodes and services."
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote, urlencode
 
-from shoal.frontend.tls import GO_VERIFY_FLAGS
-from shoal.platforms import unix_socket
+from shoal.base.platforms import unix_socket
+from shoal.runtime.servers.common.tls import GO_VERIFY_FLAGS
 
 
 class RequestError(Exception):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.parsing.text import printable
-from shoal.process.terminal import width
+from shoal.base.parsing.text import printable
+from shoal.runtime.process.terminal import width
 
 
 def columns(rows: Sequence[Sequence[str]]) -> str:

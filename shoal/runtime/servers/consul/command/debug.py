@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.consul.command.client import RequestError
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.parsing.durations import SECOND, format_duration
+from shoal.base.parsing.durations import SECOND, format_duration
+from shoal.runtime.servers.consul.command.client import RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 #: The capture targets that are fetched only once, with their HTTP paths.
 _ONCE: Final = {

@@ -17,10 +17,10 @@ from typing import Any, Final
 
 from attrs import define, field
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.consul.command.lock import session
-from shoal.parsing.durations import SECOND
-from shoal.process.terminal import say
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.process.terminal import say
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.lock import session
 
 #: The default for `-wait`: `consul exec` exits after this time without output from any node.
 _QUIET: Final = "2s"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 _ACTIONS: Final = {
     "install": ("POST", "Installing new gossip encryption key..."),

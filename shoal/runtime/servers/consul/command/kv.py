@@ -8,10 +8,10 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.consul.command.client import RequestError
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.parsing.text import printable
-from shoal.parsing.values import read_count, typed
+from shoal.base.parsing.text import printable
+from shoal.base.parsing.values import read_count, typed
+from shoal.runtime.servers.consul.command.client import RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 ABOUT: Final = "Reads and writes keys."
 

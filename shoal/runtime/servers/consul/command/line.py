@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from shoal.consul.agent.flags import FlagError, parse_flags
-from shoal.consul.command.client import Client, Target
-from shoal.parsing.durations import SECOND, parse_duration
-from shoal.parsing.text import read_text_file
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.servers.consul.agent.flags import FlagError, parse_flags
+from shoal.runtime.servers.consul.command.client import Client, Target
 
 
 class CommandError(Exception):

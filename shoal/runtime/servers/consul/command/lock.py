@@ -20,10 +20,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from shoal.consul.command.client import Client, RequestError
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.consul.command.signals import undisturbed
-from shoal.process.child_process import end_group
+from shoal.runtime.process.child_process import end_group
+from shoal.runtime.servers.consul.command.client import Client, RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.signals import undisturbed
 
 #: The values of the `Flags` field that mark lock keys and semaphore keys.
 LOCK_FLAGS: Final = 0x2DDCCBC058A50C18

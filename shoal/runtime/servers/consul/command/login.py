@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 from typing import Final
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.parsing.text import read_text_file
-from shoal.serf.files import replace
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 
 def login(line: Line) -> int:

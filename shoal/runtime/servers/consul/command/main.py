@@ -13,10 +13,10 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Final
 
-from shoal.consul.command.client import RequestError
-from shoal.consul.command.line import Command, CommandError, Line, menu, usage
-from shoal.consul.command.output import escaping_terminals
-from shoal.consul.command.signals import ended_by_signals
+from shoal.runtime.servers.consul.command.client import RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, menu, usage
+from shoal.runtime.servers.consul.command.output import escaping_terminals
+from shoal.runtime.servers.consul.command.signals import ended_by_signals
 
 #: The commands, with their descriptions.
 COMMANDS: Final = {
@@ -75,7 +75,9 @@ def _dispatch(arguments: Sequence[str], program: str) -> int:
         wants_help = name in {"-h", "-help", "--help", "help"}
         print(overview(program), file=sys.stdout if wants_help else sys.stderr)
         return 0 if wants_help else UNKNOWN
-    module = import_module(f"shoal.consul.command.{'simple' if name in _SIMPLE else name}")
+    module = import_module(
+        f"shoal.runtime.servers.consul.command.{'simple' if name in _SIMPLE else name}"
+    )
     rest, program = arguments[1:], f"{program} {name}"
     if name in _SIMPLE:
         return execute(module.COMMANDS[name], rest, program)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from shoal.consul.agent.local import NODE_MAINTENANCE, SERVICE_MAINTENANCE
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.parsing.text import printable
+from shoal.base.parsing.text import printable
+from shoal.runtime.servers.consul.agent.local import NODE_MAINTENANCE, SERVICE_MAINTENANCE
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 
 def maint(line: Line) -> int:

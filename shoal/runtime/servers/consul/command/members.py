@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from shoal.consul.command.columns import columns
-from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.columns import columns
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 _STATUSES: Final = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 _TYPES: Final = {"node": "client", "consul": "server"}

@@ -6,8 +6,8 @@ import json
 from collections.abc import Callable
 from typing import Any, Final
 
-from shoal.consul.command.columns import columns
-from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.columns import columns
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 ABOUT: Final = "Manages the servers."
 

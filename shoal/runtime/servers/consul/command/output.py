@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from typing import Any, Final, TextIO
 
-from shoal.parsing.text import printable
+from shoal.base.parsing.text import printable
 
 #: Matches C0 and C1 control characters except tab and line endings, and bidirectional overrides.
 _CONTROLS: Final = re.compile(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 from vivaldi import Coordinate
 
 

@@ -6,10 +6,10 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.files import read_files
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.consul.rules.definitions import SERVICE
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.files import read_files
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.rules.definitions import SERVICE
 
 ABOUT: Final = "Registers and deregisters services at an agent."
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from shoal.platforms import signals
+from shoal.base.platforms import signals
 
 #: After SIGHUP, the exit code is this value plus the signal number, as shells report it.
 _SIGNALLED: Final = 128

@@ -8,9 +8,9 @@ import sys
 from typing import Final
 
 from shoal import __version__
-from shoal.consul.command.client import RequestError
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.process.terminal import say
+from shoal.runtime.process.terminal import say
+from shoal.runtime.servers.consul.command.client import RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 _KEY_BYTES: Final = 32
 _PROTOCOL: Final = (
@@ -113,9 +113,9 @@ def reload(line: Line) -> int:
 def validate(line: Line) -> int:
     """Check configuration files."""
     # The agent's own modules take a second to import, and the other commands don't need them.
-    from shoal.consul.agent.configuration import read_command_line  # noqa: PLC0415
-    from shoal.consul.agent.error_texts import ConfigurationError  # noqa: PLC0415
-    from shoal.consul.agent.reload import no_effect_warning, validate_definitions  # noqa: PLC0415
+    from shoal.runtime.servers.consul.agent.configuration import read_command_line  # noqa: PLC0415
+    from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError  # noqa: PLC0415
+    from shoal.runtime.servers.consul.agent.reload import no_effect_warning, validate_definitions  # noqa: PLC0415
 
     if not line.rest:
         raise CommandError("Must specify at least one config file or directory")
@@ -133,7 +133,7 @@ def validate(line: Line) -> int:
 
 def version(_: Line) -> int:
     """Print the Consul version that Shoal's agents report as their own, and Shoal's version."""
-    from shoal.consul.agent.node import VERSION  # noqa: PLC0415 - as in `validate`
+    from shoal.runtime.servers.consul.agent.node import VERSION  # noqa: PLC0415 - as in `validate`
 
     print(f"Consul v{VERSION}-shoal\nRevision {__version__}\n{_PROTOCOL}")
     return 0

@@ -11,13 +11,17 @@ from typing import Any, Final
 from kvstore.errors import DecodeError, ImportRefused
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.store import Store
-from shoal.consul.command.columns import columns
-from shoal.consul.command.line import Command, CommandError, Line
-from shoal.consul.command.takeover import omission_warnings, take_over
-from shoal.consul.rules.archives import BadArchive, unpack
-from shoal.consul.rules.original_snapshots import is_original, read_omitted, read_records
-from shoal.consul.state.tree import ROOT
-from shoal.serf.files import replace
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.consul.command.columns import columns
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line
+from shoal.runtime.servers.consul.command.takeover import omission_warnings, take_over
+from shoal.runtime.servers.consul.rules.archives import BadArchive, unpack
+from shoal.runtime.servers.consul.rules.original_snapshots import (
+    is_original,
+    read_omitted,
+    read_records,
+)
+from shoal.runtime.servers.consul.state.tree import ROOT
 
 ABOUT: Final = "Saves and restores the state of the servers."
 

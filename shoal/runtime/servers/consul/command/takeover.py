@@ -10,8 +10,8 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from shoal.consul.command.client import Client, RequestError
-from shoal.consul.state import autopilot
+from shoal.runtime.servers.consul.command.client import Client, RequestError
+from shoal.runtime.servers.consul.state import autopilot
 
 Record: TypeAlias = dict[str, Any]
 

@@ -7,10 +7,10 @@ import sys
 import threading
 from typing import Final
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.consul.templates.rendering import TemplateFault
-from shoal.consul.templates.running import Runner, read_job
-from shoal.platforms import SIGHUP
+from shoal.base.platforms import SIGHUP
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.templates.rendering import TemplateFault
+from shoal.runtime.servers.consul.templates.running import Runner, read_job
 
 
 def template(line: Line) -> int:

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from shoal.consul.command.line import Command, CommandError, Line, Option
-from shoal.serf.files import replace
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 ABOUT: Final = "Creates certificates for agents and their clients."
 

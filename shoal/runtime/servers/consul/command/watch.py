@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from shoal.consul.command.client import RequestError
-from shoal.consul.command.line import Command, CommandError, Line, Option
+from shoal.runtime.servers.consul.command.client import RequestError
+from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
 Handler: TypeAlias = Callable[[str, int], None]
 

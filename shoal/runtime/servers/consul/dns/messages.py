@@ -22,8 +22,8 @@ import dns.rdataclass
 import dns.rdatatype
 from attrs import evolve, frozen
 
-from shoal.consul.rules.dns_answers import Answer, Record
-from shoal.consul.rules.dns_config import DnsConfig
+from shoal.runtime.servers.consul.rules.dns_answers import Answer, Record
+from shoal.runtime.servers.consul.rules.dns_config import DnsConfig
 
 #: The maximum size of a UDP response in bytes, unless the client advertises a larger size with
 #: EDNS.

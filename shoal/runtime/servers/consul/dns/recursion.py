@@ -14,9 +14,9 @@ import dns.message
 import dns.rcode
 import dns.rdatatype
 
-from shoal.consul.rules.dns_answers import Record
-from shoal.consul.rules.dns_config import split_recursor
-from shoal.platforms import files_max
+from shoal.base.platforms import files_max
+from shoal.runtime.servers.consul.rules.dns_answers import Record
+from shoal.runtime.servers.consul.rules.dns_config import split_recursor
 
 
 class Recursion:

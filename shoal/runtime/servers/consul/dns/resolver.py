@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec
 
 from attrs import evolve
 
-from shoal.consul.dns.recursion import Recursion
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.dns_answers import (
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.runtime.servers.consul.dns.recursion import Recursion
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.dns_answers import (
     NODE_TYPES,
     Answer,
     Record,
@@ -23,15 +24,14 @@ from shoal.consul.rules.dns_answers import (
     service_answer,
     soa_record,
 )
-from shoal.consul.rules.dns_config import DnsConfig, read_dns_config, rooted
-from shoal.consul.rules.dns_names import Kind, Target, read_name
-from shoal.consul.state import catalog, health, names, queries
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.web.request import Request
-from shoal.parsing.durations import SECOND, parse_duration
+from shoal.runtime.servers.consul.rules.dns_config import DnsConfig, read_dns_config, rooted
+from shoal.runtime.servers.consul.rules.dns_names import Kind, Target, read_name
+from shoal.runtime.servers.consul.state import catalog, health, names, queries
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.web.request import Request
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 P = ParamSpec("P")
 

@@ -9,16 +9,16 @@ import struct
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from shoal import timeouts
-from shoal.consul.dns.messages import Question, read_question, refuse, write_answer
-from shoal.consul.dns.resolver import Resolver
-from shoal.consul.rules.dns_answers import Answer
-from shoal.net.listeners import BACKLOG, Acceptor, streams
-from shoal.net.sockets import tcp_listener
-from shoal.platforms import udp_socket
+from shoal.base import timeouts
+from shoal.base.net.listeners import BACKLOG, Acceptor, streams
+from shoal.base.net.sockets import tcp_listener
+from shoal.base.platforms import udp_socket
+from shoal.runtime.servers.consul.dns.messages import Question, read_question, refuse, write_answer
+from shoal.runtime.servers.consul.dns.resolver import Resolver
+from shoal.runtime.servers.consul.rules.dns_answers import Answer
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 LOGGER = logging.getLogger("shoal.consul.dns")
 

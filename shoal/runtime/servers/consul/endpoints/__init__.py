@@ -1,6 +1,6 @@
 """The endpoints of the HTTP API: one module for each group of paths."""
 
-from shoal.consul.endpoints import (
+from shoal.runtime.servers.consul.endpoints import (
     absent,
     acl,
     acl_old,

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.consul.endpoints.acl import with_acl
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import catalog
-from shoal.consul.web.reply import REFUSED
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.endpoints.acl import with_acl
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import catalog
+from shoal.runtime.servers.consul.web.reply import REFUSED
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 async def nothing(agent: Agent, request: Request) -> Response:

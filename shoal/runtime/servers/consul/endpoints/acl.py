@@ -8,10 +8,11 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from shoal.consul.endpoints.common import change, check_rules
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.policies import BadRules, translate
-from shoal.consul.rules.shapes import (
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.endpoints.common import change, check_rules
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.policies import BadRules, translate
+from shoal.runtime.servers.consul.rules.shapes import (
     FLAG,
     TEXT,
     Shape,
@@ -22,13 +23,12 @@ from shoal.consul.rules.shapes import (
     texts,
     unsigned,
 )
-from shoal.consul.state import policies, tokens
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of, text_of
-from shoal.consul.web.routes import route
-from shoal.parsing.durations import SECOND
+from shoal.runtime.servers.consul.state import policies, tokens
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of, text_of
+from shoal.runtime.servers.consul.web.routes import route
 
 #: The replication status that an agent reports if the agent does not replicate ACLs.
 NOT_REPLICATED: Final = {
@@ -44,7 +44,7 @@ NOT_REPLICATED: Final = {
 }
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _LINK: Final = Shape("ACLLink", {"ID": TEXT, "Name": TEXT})
 _SERVICE: Final = Shape("ACLServiceIdentity", {"ServiceName": TEXT, "Datacenters": texts})

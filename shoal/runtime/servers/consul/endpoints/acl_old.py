@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from shoal.consul.endpoints.acl import with_acl
-from shoal.consul.endpoints.common import change, check_rules, need_write
-from shoal.consul.rules.shapes import TEXT, Shape
-from shoal.consul.state import old_tokens
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.endpoints.acl import with_acl
+from shoal.runtime.servers.consul.endpoints.common import change, check_rules, need_write
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape
+from shoal.runtime.servers.consul.state import old_tokens
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _TOKEN: Final = Shape(
     "structs.ACL", {"ID": TEXT, "Name": TEXT, "Type": TEXT, "Rules": TEXT}, is_open=True

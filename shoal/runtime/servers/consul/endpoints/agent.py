@@ -6,19 +6,19 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
-from shoal.consul.agent import metrics, report
-from shoal.consul.agent.debug import debug_config
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.journal import LEVELS, follow
-from shoal.consul.agent.node import VERSION, describe
-from shoal.consul.agent.options import node_meta
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.shapes import TEXT, Shape
-from shoal.consul.state.access import READ, WRITE, Level
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of, text_of
-from shoal.consul.web.routes import route
 from shoal.metrics import CONTENT_TYPE
+from shoal.runtime.servers.consul.agent import metrics, report
+from shoal.runtime.servers.consul.agent.debug import debug_config
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.journal import LEVELS, follow
+from shoal.runtime.servers.consul.agent.node import VERSION, describe
+from shoal.runtime.servers.consul.agent.options import node_meta
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Level
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of, text_of
+from shoal.runtime.servers.consul.web.routes import route
 
 _TOKEN: Final = Shape("api.AgentToken", {"Token": TEXT})
 
@@ -37,7 +37,7 @@ TOKENS: Final = {
 }
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 async def need_agent(agent: Agent, request: Request, level: Level) -> None:

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from shoal.consul.errors import denied
-from shoal.consul.rules.checks import output_max
-from shoal.consul.rules.definitions import (
+from shoal.runtime.servers.consul.errors import denied
+from shoal.runtime.servers.consul.rules.checks import output_max
+from shoal.runtime.servers.consul.rules.definitions import (
     CHECK,
     STATUSES,
     Definition,
@@ -16,18 +16,18 @@ from shoal.consul.rules.definitions import (
     ignored_fields,
     validate_check,
 )
-from shoal.consul.rules.filters import FilterError, select
-from shoal.consul.rules.records import CHECK_FIELDS
-from shoal.consul.rules.shapes import TEXT, Shape
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.state.inventory import tagged
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.rules.filters import FilterError, select
+from shoal.runtime.servers.consul.rules.records import CHECK_FIELDS
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.state.inventory import tagged
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
-    from shoal.consul.agent.local import LocalCheck
+    from shoal.runtime.servers.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.local import LocalCheck
 
 LOGGER = logging.getLogger("shoal.consul")
 

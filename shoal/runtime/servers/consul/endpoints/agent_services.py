@@ -6,20 +6,26 @@ import asyncio
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
-from shoal.consul.agent.local import check_ids
-from shoal.consul.endpoints.agent import is_on, read_enable
-from shoal.consul.endpoints.agent_checks import log_ignored, need_replaced
-from shoal.consul.endpoints.common import filtered
-from shoal.consul.errors import denied
-from shoal.consul.rules.definitions import SERVICE, Definition, Invalid, check_meta, read_service
-from shoal.consul.rules.records import SERVICE_FIELDS
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of, text_of, write_json
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.agent.local import check_ids
+from shoal.runtime.servers.consul.endpoints.agent import is_on, read_enable
+from shoal.runtime.servers.consul.endpoints.agent_checks import log_ignored, need_replaced
+from shoal.runtime.servers.consul.endpoints.common import filtered
+from shoal.runtime.servers.consul.errors import denied
+from shoal.runtime.servers.consul.rules.definitions import (
+    SERVICE,
+    Definition,
+    Invalid,
+    check_meta,
+    read_service,
+)
+from shoal.runtime.servers.consul.rules.records import SERVICE_FIELDS
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of, text_of, write_json
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: Maps the worst status among a service's checks to an HTTP status code.
 _STATUSES = {"passing": 200, "warning": 429, "critical": 503, "maintenance": 503}

@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from shoal.consul.endpoints.acl import with_acl
-from shoal.consul.endpoints.common import need_write
-from shoal.consul.logins.bindings import check_rule
-from shoal.consul.logins.service import check_method, variables_of
-from shoal.consul.rules.shapes import TEXT, Shape, any_value, duration, map_of
-from shoal.consul.state import auth_methods
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.endpoints.acl import with_acl
+from shoal.runtime.servers.consul.endpoints.common import need_write
+from shoal.runtime.servers.consul.logins.bindings import check_rule
+from shoal.runtime.servers.consul.logins.service import check_method, variables_of
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape, any_value, duration, map_of
+from shoal.runtime.servers.consul.state import auth_methods
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _STAMPS: Final = {"CreateIndex": any_value, "ModifyIndex": any_value}
 _METHOD: Final = Shape(

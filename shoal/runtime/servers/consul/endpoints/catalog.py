@@ -5,22 +5,22 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from shoal.consul.endpoints.common import filtered, near, node_meta
-from shoal.consul.rules.definitions import Invalid, check_meta
-from shoal.consul.rules.records import (
+from shoal.runtime.servers.consul.endpoints.common import filtered, near, node_meta
+from shoal.runtime.servers.consul.rules.definitions import Invalid, check_meta
+from shoal.runtime.servers.consul.rules.records import (
     DEREGISTRATION,
     INSTANCE_FIELDS,
     NODE_FIELDS,
     REGISTRATION,
     SERVICE_FIELDS,
 )
-from shoal.consul.state import catalog
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.state import catalog
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 @route("PUT", "/v1/catalog/register")

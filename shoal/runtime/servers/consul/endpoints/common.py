@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.filters import Fields, FilterError, select
-from shoal.consul.rules.policies import BadRules, GrantsNothing, read_rules
-from shoal.consul.state.access import WRITE, Access
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.primary import ELSEWHERE
-from shoal.consul.web.reply import refused
-from shoal.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.filters import Fields, FilterError, select
+from shoal.runtime.servers.consul.rules.policies import BadRules, GrantsNothing, read_rules
+from shoal.runtime.servers.consul.state.access import WRITE, Access
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.primary import ELSEWHERE
+from shoal.runtime.servers.consul.web.reply import refused
+from shoal.runtime.servers.consul.web.request import Request, refuse
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 P = ParamSpec("P")
 T = TypeVar("T")

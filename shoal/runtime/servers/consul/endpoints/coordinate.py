@@ -5,16 +5,16 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from shoal.consul.rules.records import COORDINATE
-from shoal.consul.rules.shapes import TEXT, Shape
-from shoal.consul.state import coordinates
-from shoal.consul.state.tree import Record
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.rules.records import COORDINATE
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape
+from shoal.runtime.servers.consul.state import coordinates
+from shoal.runtime.servers.consul.state.tree import Record
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _UPDATE: Final = Shape(
     "structs.CoordinateUpdateRequest",

@@ -6,17 +6,17 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-from shoal.consul.agent.events import encode_event, index_of
-from shoal.consul.endpoints.common import access_there
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.expressions import BadExpression, compile_expression
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.agent.events import encode_event, index_of
+from shoal.runtime.servers.consul.endpoints.common import access_there
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.expressions import BadExpression, compile_expression
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 @route("PUT", "/v1/event/fire/")

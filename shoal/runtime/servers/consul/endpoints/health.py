@@ -5,16 +5,16 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from shoal.consul.endpoints.common import filtered, near, node_meta
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.records import CHECK_FIELDS, HEALTH_FIELDS
-from shoal.consul.state import health
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.endpoints.common import filtered, near, node_meta
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.records import CHECK_FIELDS, HEALTH_FIELDS
+from shoal.runtime.servers.consul.state import health
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: The valid values of `?passing`, in lower case.
 _BOOLEANS: Final = {

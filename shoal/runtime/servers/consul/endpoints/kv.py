@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from shoal.consul.state import keys
-from shoal.consul.state.tree import Record
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.state import keys
+from shoal.runtime.servers.consul.state.tree import Record
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: Headers that prevent a browser from running a value as a page or a script.
 _RAW: Final = {"X-Content-Type-Options": "nosniff", "Content-Security-Policy": "sandbox"}

@@ -10,23 +10,30 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from serfevents import KeyChange
-from shoal.consul.agent.error_texts import several
-from shoal.consul.agent.keyrings import PoolAnswered
-from shoal.consul.agent.node import VERSION
-from shoal.consul.agent.servers import Consensus, Server, consensus
-from shoal.consul.endpoints.common import access_there
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.filters import GO_BOOLEANS
-from shoal.consul.rules.shapes import FLAG, TEXT, Shape, any_value, duration, unsigned
-from shoal.consul.state import autopilot
-from shoal.consul.state.access import READ, WRITE, Level
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
-from shoal.parsing.durations import format_duration
+from shoal.base.parsing.durations import format_duration
+from shoal.runtime.servers.consul.agent.error_texts import several
+from shoal.runtime.servers.consul.agent.keyrings import PoolAnswered
+from shoal.runtime.servers.consul.agent.node import VERSION
+from shoal.runtime.servers.consul.agent.servers import Consensus, Server, consensus
+from shoal.runtime.servers.consul.endpoints.common import access_there
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.filters import GO_BOOLEANS
+from shoal.runtime.servers.consul.rules.shapes import (
+    FLAG,
+    TEXT,
+    Shape,
+    any_value,
+    duration,
+    unsigned,
+)
+from shoal.runtime.servers.consul.state import autopilot
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Level
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _RELAYS_MAX: Final = 5
 

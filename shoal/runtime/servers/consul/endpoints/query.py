@@ -7,17 +7,17 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from shoal.consul.endpoints.common import near
-from shoal.consul.rules.records import PAIRS
-from shoal.consul.rules.shapes import FLAG, TEXT, Shape, any_value, number, texts
-from shoal.consul.state import queries
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.endpoints.common import near
+from shoal.runtime.servers.consul.rules.records import PAIRS
+from shoal.runtime.servers.consul.rules.shapes import FLAG, TEXT, Shape, any_value, number, texts
+from shoal.runtime.servers.consul.state import queries
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 LOGGER = logging.getLogger("shoal.consul")
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
 
-from shoal.consul.rules.shapes import TEXT, Shape, delay, objects, texts
-from shoal.consul.state import sessions
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
-from shoal.parsing.durations import SECOND
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape, delay, objects, texts
+from shoal.runtime.servers.consul.state import sessions
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 _SERVICE_CHECK: Final = Shape("ServiceCheck", {"ID": TEXT, "Namespace": TEXT}, is_open=True)
 

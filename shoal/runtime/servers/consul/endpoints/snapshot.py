@@ -7,15 +7,15 @@ import time
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.archives import BadArchive, pack, unpack
-from shoal.consul.state import snapshots
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, empty, in_turns
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.archives import BadArchive, pack, unpack
+from shoal.runtime.servers.consul.state import snapshots
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, empty, in_turns
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 @route("GET", "/v1/snapshot")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.consul.agent.servers import consensus
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.agent.servers import consensus
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 
 @route("GET", "/v1/status/leader", is_public=True)

@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from shoal.consul.rules.records import CHECK, NODE, SERVICE
-from shoal.consul.rules.shapes import TEXT, Malformed, Shape, data, list_of, load, unsigned
-from shoal.consul.state import transactions
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request, refuse
-from shoal.consul.web.response import Response, json_of
-from shoal.consul.web.routes import route
+from shoal.runtime.servers.consul.rules.records import CHECK, NODE, SERVICE
+from shoal.runtime.servers.consul.rules.shapes import (
+    TEXT,
+    Malformed,
+    Shape,
+    data,
+    list_of,
+    load,
+    unsigned,
+)
+from shoal.runtime.servers.consul.state import transactions
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request, refuse
+from shoal.runtime.servers.consul.web.response import Response, json_of
+from shoal.runtime.servers.consul.web.routes import route
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 #: The maximum number of operations of a transaction.
 OPERATIONS_MAX: Final = 64

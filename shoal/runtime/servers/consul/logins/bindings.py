@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from attrs import frozen
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.filters import TEXT, Fields, FilterError, compile_filter
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.filters import TEXT, Fields, FilterError, compile_filter
 
 #: The fields that a binding rule's selector may test, for each type of auth method.
 FIELDS: Final[Mapping[str, Fields]] = {

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 import aiohttp
 import jwt
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins.jwt import Settings
-from shoal.frontend.tls import GO_VERIFY_FLAGS
+from shoal.runtime.servers.common.tls import GO_VERIFY_FLAGS
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins.jwt import Settings
 
 #: The timeout of a request in seconds, and the maximum size of its response in bytes.
 _TIMEOUT: Final = 10.0

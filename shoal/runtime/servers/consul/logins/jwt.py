@@ -14,10 +14,10 @@ import jwt
 from attrs import field, frozen
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins.bindings import Identity
-from shoal.consul.rules.shapes import TEXT, Shape, duration, map_of, texts
-from shoal.parsing.durations import SECOND
+from shoal.base.parsing.durations import SECOND
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins.bindings import Identity
+from shoal.runtime.servers.consul.rules.shapes import TEXT, Shape, duration, map_of, texts
 
 #: Only public-key algorithms are allowed. With a symmetric algorithm, anyone who can verify tokens
 #: can also issue them.

@@ -12,10 +12,10 @@ from urllib.parse import quote
 
 import jwt
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins.bindings import Identity
-from shoal.consul.logins.fetching import fetch
-from shoal.consul.rules.shapes import FLAG, TEXT, Shape, map_of
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins.bindings import Identity
+from shoal.runtime.servers.consul.logins.fetching import fetch
+from shoal.runtime.servers.consul.rules.shapes import FLAG, TEXT, Shape, map_of
 
 CONFIG: Final = Shape(
     "kubeauth.Config",

@@ -14,17 +14,17 @@ from uuid import uuid4
 
 import msgpack
 
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.logins import jwt, kubernetes
-from shoal.consul.logins.bindings import FIELDS, Identity, bind
-from shoal.consul.logins.fetching import KeySets, fetch_keys
-from shoal.consul.rules.shapes import Malformed
-from shoal.consul.state import auth_methods
-from shoal.consul.state.tree import Record
-from shoal.consul.web.request import Reading
-from shoal.node.wire.responses import Answer, Done, Refused
+from shoal.runtime.node.wire.responses import Answer, Done, Refused
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.logins import jwt, kubernetes
+from shoal.runtime.servers.consul.logins.bindings import FIELDS, Identity, bind
+from shoal.runtime.servers.consul.logins.fetching import KeySets, fetch_keys
+from shoal.runtime.servers.consul.rules.shapes import Malformed
+from shoal.runtime.servers.consul.state import auth_methods
+from shoal.runtime.servers.consul.state.tree import Record
+from shoal.runtime.servers.consul.web.request import Reading
 
 LOGGER = logging.getLogger("shoal.consul.logins")
 

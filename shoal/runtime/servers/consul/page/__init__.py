@@ -18,7 +18,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from shoal.consul.web.response import Response, empty
+from shoal.runtime.servers.consul.web.response import Response, empty
 
 PATH: Final = "/ui/"
 

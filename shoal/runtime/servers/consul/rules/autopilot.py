@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from shoal.parsing.durations import SECOND
-from shoal.parsing.values import read_count, read_flag, read_seconds, read_text
+from shoal.base.parsing.durations import SECOND
+from shoal.base.parsing.values import read_count, read_flag, read_seconds, read_text
 
 
 def _nanoseconds(value: Any) -> int:

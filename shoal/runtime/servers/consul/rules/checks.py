@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from shoal.parsing.durations import SECOND
+from shoal.base.parsing.durations import SECOND
 
 PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any, Final, TypeAlias
 
-from shoal.consul.rules.records import ADDRESSES, PAIRS, WEIGHTS
-from shoal.consul.rules.shapes import (
+from shoal.runtime.servers.consul.rules.records import ADDRESSES, PAIRS, WEIGHTS
+from shoal.runtime.servers.consul.rules.shapes import (
     FLAG,
     TEXT,
     Kind,

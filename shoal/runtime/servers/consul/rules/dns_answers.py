@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 
 from attrs import field, frozen
 
-from shoal.consul.rules.dns_config import DnsConfig, rooted
-from shoal.consul.rules.dns_names import to_hex
+from shoal.runtime.servers.consul.rules.dns_config import DnsConfig, rooted
+from shoal.runtime.servers.consul.rules.dns_names import to_hex
 
 
 class Record(NamedTuple):

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from attrs import field, frozen
 
-from shoal.parsing.durations import SECOND, parse_duration
+from shoal.base.parsing.durations import SECOND, parse_duration
 
 _DNS_PORT: Final = 53
 

@@ -21,7 +21,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypeAlias, TypeVar
 
-from shoal.consul.rules.expressions import BadExpression, compile_expression
+from shoal.runtime.servers.consul.rules.expressions import BadExpression, compile_expression
 
 TEXT: Final = "text"
 NUMBER: Final = "number"

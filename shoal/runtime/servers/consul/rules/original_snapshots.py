@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgpack
 
-from shoal.consul.rules.archives import BadArchive
+from shoal.runtime.servers.consul.rules.archives import BadArchive
 
 #: The record types that are imported, by type byte. Sessions are not imported, because a session is
 #: valid only in the cluster that created it. All other record types are skipped too, such as

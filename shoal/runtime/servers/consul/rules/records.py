@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from shoal.consul.rules.filters import FLAG as IS_FLAG
-from shoal.consul.rules.filters import NUMBER as IS_NUMBER
-from shoal.consul.rules.filters import TEXT as IS_TEXT
-from shoal.consul.rules.filters import Fields
-from shoal.consul.rules.shapes import (
+from shoal.base.parsing.durations import format_duration
+from shoal.runtime.servers.consul.rules.filters import FLAG as IS_FLAG
+from shoal.runtime.servers.consul.rules.filters import NUMBER as IS_NUMBER
+from shoal.runtime.servers.consul.rules.filters import TEXT as IS_TEXT
+from shoal.runtime.servers.consul.rules.filters import Fields
+from shoal.runtime.servers.consul.rules.shapes import (
     FLAG,
     FLOAT,
     TEXT,
@@ -23,7 +24,6 @@ from shoal.consul.rules.shapes import (
     texts,
     unsigned,
 )
-from shoal.parsing.durations import format_duration
 
 PAIRS: Final = map_of(TEXT)
 

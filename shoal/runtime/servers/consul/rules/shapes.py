@@ -20,8 +20,8 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
+from shoal.base.parsing.durations import SECOND, parse_duration
 from shoal.errors import reduce_error
-from shoal.parsing.durations import SECOND, parse_duration
 
 
 class Malformed(ValueError):

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from shoal.consul.rules.expressions import BadExpression, compile_expression
+from shoal.runtime.servers.consul.rules.expressions import BadExpression, compile_expression
 
 _HOLE: Final = re.compile(r"\$\{([^{}]*)\}")
 _MATCH: Final = re.compile(r"match\(\s*(\d+)\s*\)")

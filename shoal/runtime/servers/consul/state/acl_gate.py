@@ -16,7 +16,7 @@ from typing import Final
 
 from attrs import define
 
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.tree import Record
 
 NOT_IN_EFFECT: Final = (
     "this server's ACL settings are not in effect yet: they are stricter than the cluster's, "

@@ -12,12 +12,12 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.refusals import TxnFailed
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import transactions
-from shoal.consul.state.access import Asked
-from shoal.consul.state.calls import WRITES, Call, name_of
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.replica import ConsulReplica
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import transactions
+from shoal.runtime.servers.consul.state.access import Asked
+from shoal.runtime.servers.consul.state.calls import WRITES, Call, name_of
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.replica import ConsulReplica
 
 
 def is_needed(replica: ConsulReplica, token: str) -> bool:

@@ -11,16 +11,16 @@ from __future__ import annotations
 import re
 from typing import Any, Final, NoReturn
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.state.access import READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.policies import check_id, distinct_identities, role_by_name
-from shoal.consul.state.primary import check_home, primary_of
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import token_of
-from shoal.consul.state.tokens import EMPTY, delete_token, describe, put_token
-from shoal.consul.state.tree import Record
-from shoal.parsing.durations import SECOND, format_duration
+from shoal.base.parsing.durations import SECOND, format_duration
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.state.access import READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.policies import check_id, distinct_identities, role_by_name
+from shoal.runtime.servers.consul.state.primary import check_home, primary_of
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import token_of
+from shoal.runtime.servers.consul.state.tokens import EMPTY, delete_token, describe, put_token
+from shoal.runtime.servers.consul.state.tree import Record
 
 _METHODS, _RULES = "auth_methods", "binding_rules"
 _NAME: Final = re.compile(r"[A-Za-z0-9\-_]{1,128}")

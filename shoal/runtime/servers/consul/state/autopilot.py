@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.errors import denied
-from shoal.consul.state.access import READ, WRITE, Level
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import denied
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Level
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record
 
 _NAME: Final = ("settings", "autopilot")
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from shoal.consul.state import (
+from shoal.runtime.servers.consul.state import (
     auth_methods,
     autopilot,
     catalog,

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.definitions import kind_of
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.state.coordinates import by_distance
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.health import readable
-from shoal.consul.state.inventory import (
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.definitions import kind_of
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.state.coordinates import by_distance
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.health import readable
+from shoal.runtime.servers.consul.state.inventory import (
     checks_of,
     describe_instance,
     describe_service,
@@ -28,9 +28,9 @@ from shoal.consul.state.inventory import (
     services_of,
     tagged,
 )
-from shoal.consul.state.members import SERF_HEALTH
-from shoal.consul.state.reader import Found, Reader, tables_watch
-from shoal.consul.state.registering import (
+from shoal.runtime.servers.consul.state.members import SERF_HEALTH
+from shoal.runtime.servers.consul.state.reader import Found, Reader, tables_watch
+from shoal.runtime.servers.consul.state.registering import (
     delete_check,
     delete_node,
     delete_service,
@@ -39,7 +39,7 @@ from shoal.consul.state.registering import (
     put_service,
     shape_service,
 )
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.tree import Record
 
 #: The name of the service under which the leader registers the servers.
 CONSUL: Final = "consul"

@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from math import inf, isfinite
 from typing import Final, TypeVar
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.state.access import READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.inventory import find_node
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.state.access import READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.inventory import find_node
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record
 from vivaldi import Coordinate
 
 T = TypeVar("T")

@@ -13,11 +13,11 @@ from kvstore.refusals import TxnFailed
 from kvstore.results import AnswerTooLarge, Result, TxnOk
 from kvstore.steps import Steps
 from kvstore.store import Store
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.access import Access
-from shoal.consul.state.lookups import Lookups
-from shoal.consul.state.reader import Reader, Row
-from shoal.consul.state.tree import ROOT, Record, encode, path
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.access import Access
+from shoal.runtime.servers.consul.state.lookups import Lookups
+from shoal.runtime.servers.consul.state.reader import Reader, Row
+from shoal.runtime.servers.consul.state.tree import ROOT, Record, encode, path
 
 T = TypeVar("T")
 

@@ -10,18 +10,18 @@ from typing import Final
 
 from attrs import frozen
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.inventory import (
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.inventory import (
     describe_service,
     find_node,
     find_service,
     may_change_check,
 )
-from shoal.consul.state.reader import Reader
-from shoal.consul.state.registering import (
+from shoal.runtime.servers.consul.state.reader import Reader
+from shoal.runtime.servers.consul.state.registering import (
     delete_check,
     delete_node,
     delete_service,
@@ -30,7 +30,7 @@ from shoal.consul.state.registering import (
     put_service,
     shape_service,
 )
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.tree import Record
 
 
 @frozen

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from functools import cache, partial
 from typing import Final
 
-from shoal.consul.state.access import READ
-from shoal.consul.state.coordinates import by_distance
-from shoal.consul.state.inventory import (
+from shoal.runtime.servers.consul.state.access import READ
+from shoal.runtime.servers.consul.state.coordinates import by_distance
+from shoal.runtime.servers.consul.state.inventory import (
     checks_named,
     checks_of,
     describe_service,
@@ -19,8 +19,8 @@ from shoal.consul.state.inventory import (
     service_index,
     tagged,
 )
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record
 
 
 def node(state: Reader, name: str) -> Found:

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import Any
 
-from shoal.consul.state.access import WRITE
-from shoal.consul.state.reader import KEY_WATCH, Reader, Watch
-from shoal.consul.state.tree import SERVICE, VANISHED, Record, escape, path
+from shoal.runtime.servers.consul.state.access import WRITE
+from shoal.runtime.servers.consul.state.reader import KEY_WATCH, Reader, Watch
+from shoal.runtime.servers.consul.state.tree import SERVICE, VANISHED, Record, escape, path
 
 
 def node_binding(node: str) -> str:

@@ -14,12 +14,12 @@ from kvstore.entry import KEY, MOD_REVISION
 from kvstore.entry import Record as Row
 from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Delayed, Held, NoSession, NotHeld, Refusal
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import LIST, READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.reader import KEY_WATCH, PREFIX_WATCH, Found, Reader, Shown
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import LIST, READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.reader import KEY_WATCH, PREFIX_WATCH, Found, Reader, Shown
+from shoal.runtime.servers.consul.state.tree import Record
 
 # Rejections that produce the response `false`.
 _FALSE: Final = (CasMismatch, Held, Delayed, NotHeld)

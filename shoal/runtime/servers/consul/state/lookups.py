@@ -17,7 +17,7 @@ from kvstore.entry import KEY, VALUE
 from kvstore.entry import Record as Row
 from kvstore.keys import VISIBLE
 from kvstore.store import Store
-from shoal.consul.state.tree import Record, decode, path, table_of
+from shoal.runtime.servers.consul.state.tree import Record, decode, path, table_of
 
 #: Maps a lower-case indexed value, such as a policy name, to the store keys of the matching
 #: records. A value without records is removed from the mapping.

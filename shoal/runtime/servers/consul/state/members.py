@@ -7,11 +7,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.state.access import WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.inventory import find_node
-from shoal.consul.state.registering import delete_node, put_check, put_node, put_service
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.access import WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.inventory import find_node
+from shoal.runtime.servers.consul.state.registering import (
+    delete_node,
+    put_check,
+    put_node,
+    put_service,
+)
+from shoal.runtime.servers.consul.state.tree import Record
 
 #: The check that reports an agent's gossip status.
 SERF_HEALTH: Final = "serfHealth"

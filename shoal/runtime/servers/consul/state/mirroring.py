@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.access import WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.primary import COPIED
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import ACL
-from shoal.consul.state.tokens import delete_token, put_token
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.access import WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.primary import COPIED
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import ACL
+from shoal.runtime.servers.consul.state.tokens import delete_token, put_token
+from shoal.runtime.servers.consul.state.tree import Record
 
 #: The tables that are replicated. Each table is listed after the tables that its records refer to.
 TABLES: Final = ("policies", "roles", "tokens")

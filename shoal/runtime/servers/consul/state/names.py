@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.state.access import READ
-from shoal.consul.state.inventory import find_node
-from shoal.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.access import READ
+from shoal.runtime.servers.consul.state.inventory import find_node
+from shoal.runtime.servers.consul.state.reader import Found, Reader
 
 
 def owner(state: Reader, address: str) -> Found:

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from typing import Final, NoReturn
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.policies import BadRules, read_rules
-from shoal.consul.state.access import WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.primary import check_home
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import GLOBAL_MANAGEMENT, token_of
-from shoal.consul.state.tokens import EMPTY, delete_token, put_token
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.policies import BadRules, read_rules
+from shoal.runtime.servers.consul.state.access import WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.primary import check_home
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import GLOBAL_MANAGEMENT, token_of
+from shoal.runtime.servers.consul.state.tokens import EMPTY, delete_token, put_token
+from shoal.runtime.servers.consul.state.tree import Record
 
 
 def put(state: Draft, token: Record, accessor: str) -> str:

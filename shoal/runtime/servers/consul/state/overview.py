@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.state.access import READ
-from shoal.consul.state.health import readable
-from shoal.consul.state.inventory import (
+from shoal.runtime.servers.consul.state.access import READ
+from shoal.runtime.servers.consul.state.health import readable
+from shoal.runtime.servers.consul.state.inventory import (
     checks_by_service,
     checks_of,
     describe_service,
     find_node,
     services_of,
 )
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record
 
 _TABLES: Final = ("nodes", "services", "checks")
 

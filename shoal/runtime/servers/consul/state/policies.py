@@ -12,15 +12,15 @@ from typing import Any, Final, NoReturn
 
 import msgpack
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.policies import BadRules, read_rules
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.primary import check_home
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import ACL, GLOBAL_MANAGEMENT
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.policies import BadRules, read_rules
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.primary import check_home
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import ACL, GLOBAL_MANAGEMENT
+from shoal.runtime.servers.consul.state.tree import Record
 
 _NAME: Final = re.compile(r"[A-Za-z0-9\-_]{1,128}")
 _ROLE_NAME: Final = re.compile(r"[A-Za-z0-9\-_]{1,256}")

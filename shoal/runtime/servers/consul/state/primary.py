@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.draft import Draft
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.draft import Draft
 
 #: The status code for a rejected change that must be made in the primary datacenter.
 ELSEWHERE: Final = 421

@@ -9,21 +9,21 @@ from collections.abc import Iterator
 from random import Random
 from typing import Final, NoReturn
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.definitions import Invalid, check_meta
-from shoal.consul.rules.templates import BadTemplate, check_template, render
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE, Access
-from shoal.consul.state.coordinates import by_distance
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.health import instances
-from shoal.consul.state.lookups import TEMPLATE
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import access_from
-from shoal.consul.state.rights import resolve as resolve_rights
-from shoal.consul.state.tree import Record
-from shoal.node.state.versions import VERSIONS
-from shoal.parsing.durations import parse_duration
+from shoal.base.parsing.durations import parse_duration
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.definitions import Invalid, check_meta
+from shoal.runtime.servers.consul.rules.templates import BadTemplate, check_template, render
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Access
+from shoal.runtime.servers.consul.state.coordinates import by_distance
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.health import instances
+from shoal.runtime.servers.consul.state.lookups import TEMPLATE
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import access_from
+from shoal.runtime.servers.consul.state.rights import resolve as resolve_rights
+from shoal.runtime.servers.consul.state.tree import Record
 
 _HIDDEN: Final = "<hidden>"
 

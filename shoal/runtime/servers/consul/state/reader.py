@@ -10,9 +10,9 @@ from attrs import frozen
 from kvstore.commands import Count, Get
 from kvstore.entry import CREATE_REVISION, KEY, MOD_REVISION, VALUE
 from kvstore.store import Store
-from shoal.consul.state.access import Access, Asked
-from shoal.consul.state.lookups import Lookups, text_of
-from shoal.consul.state.tree import ROOT, Record, decode, path, unescape
+from shoal.runtime.servers.consul.state.access import Access, Asked
+from shoal.runtime.servers.consul.state.lookups import Lookups, text_of
+from shoal.runtime.servers.consul.state.tree import ROOT, Record, decode, path, unescape
 
 _T = TypeVar("_T")
 

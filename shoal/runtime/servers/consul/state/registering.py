@@ -22,11 +22,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.definitions import Invalid, read_weights
-from shoal.consul.state.access import WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.inventory import (
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.definitions import Invalid, read_weights
+from shoal.runtime.servers.consul.state.access import WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.inventory import (
     check_binding,
     checks_by_service,
     checks_of,
@@ -35,7 +35,7 @@ from shoal.consul.state.inventory import (
     node_binding,
     services_of,
 )
-from shoal.consul.state.tree import SERVICE, VANISHED, Record
+from shoal.runtime.servers.consul.state.tree import SERVICE, VANISHED, Record
 
 CRITICAL: Final = "critical"
 

@@ -30,21 +30,29 @@ from kvstore.results import AnswerTooLarge, Ok, Result
 from kvstore.snapshots.snapshot import SnapshotWriter
 from kvstore.steps import Steps, complete
 from kvstore.store import Store
-from shoal.consul import cache
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.state import queries
-from shoal.consul.state.access import EVERYTHING, Access, Asked
-from shoal.consul.state.acl_gate import NOT_IN_EFFECT, AclGate
-from shoal.consul.state.calls import OPEN, READS, UNASKED, WRITES, Call, decode_call, name_of
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.lookups import Lookups
-from shoal.consul.state.reader import Found, Reader, Shown
-from shoal.consul.state.rights import ACL, Rights
-from shoal.consul.state.tree import Record, path
-from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
-from shoal.node.wire.batches import commands_in
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Refused, Retry
+from shoal.runtime.node.state.replica import ANSWER_BYTES_MAX, Replica
+from shoal.runtime.node.wire.batches import commands_in
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done, Refused, Retry
+from shoal.runtime.servers.consul import cache
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.state import queries
+from shoal.runtime.servers.consul.state.access import EVERYTHING, Access, Asked
+from shoal.runtime.servers.consul.state.acl_gate import NOT_IN_EFFECT, AclGate
+from shoal.runtime.servers.consul.state.calls import (
+    OPEN,
+    READS,
+    UNASKED,
+    WRITES,
+    Call,
+    decode_call,
+    name_of,
+)
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.lookups import Lookups
+from shoal.runtime.servers.consul.state.reader import Found, Reader, Shown
+from shoal.runtime.servers.consul.state.rights import ACL, Rights
+from shoal.runtime.servers.consul.state.tree import Record, path
 
 #: The first byte of an encoded call. No `kvstore` command begins with this byte, because msgpack
 #: never uses the byte.

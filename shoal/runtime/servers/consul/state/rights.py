@@ -14,11 +14,11 @@ from kvstore.acl.compiled import CompiledPolicies
 from kvstore.acl.rules import Policy, Rule
 from kvstore.entry import Record as Row
 from kvstore.store import Store
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.policies import identity_rules, read_rules
-from shoal.consul.state.access import EVERYTHING, Access, Level
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.tree import Record, path
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.policies import identity_rules, read_rules
+from shoal.runtime.servers.consul.state.access import EVERYTHING, Access, Level
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record, path
 
 #: The IDs of the policy that grants all permissions and of the anonymous token.
 GLOBAL_MANAGEMENT: Final = "00000000-0000-0000-0000-000000000001"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.reader import Found, Reader
 
 
 def consensus(state: Reader) -> Found:

@@ -18,14 +18,14 @@ from kvstore.commands import Configure, SessionClose, SessionOpen, SessionRenew
 from kvstore.durations import Milliseconds
 from kvstore.refusals import Refusal, TxnFailed
 from kvstore.results import RenewOk
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.inventory import check_binding, find_node, node_binding
-from shoal.consul.state.reader import PREFIX_WATCH, Found, Reader
-from shoal.consul.state.tree import Record, path
-from shoal.parsing.durations import SECOND, format_duration, parse_duration
+from shoal.base.parsing.durations import SECOND, format_duration, parse_duration
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.inventory import check_binding, find_node, node_binding
+from shoal.runtime.servers.consul.state.reader import PREFIX_WATCH, Found, Reader
+from shoal.runtime.servers.consul.state.tree import Record, path
 
 _TTL_MAX: Final = 24 * 3600 * SECOND
 _MILLISECOND: Final = 1_000_000

@@ -13,12 +13,12 @@ from kvstore.errors import DecodeError, ImportRefused
 from kvstore.snapshots.snapshot import SnapshotWriter
 from kvstore.steps import Steps
 from kvstore.store import Store
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.access import WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.reader import Found, Reader
-from shoal.node.state.replica import read_store
-from shoal.node.state.versions import VERSIONS
+from shoal.runtime.node.state.replica import read_store
+from shoal.runtime.node.state.versions import VERSIONS
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.access import WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.reader import Found, Reader
 
 #: The maximum number of bytes of one part.
 PART: Final = 400_000

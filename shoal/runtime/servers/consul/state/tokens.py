@@ -8,11 +8,12 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final, NoReturn
 
-from shoal.consul.errors import ConsulError, denied
-from shoal.consul.rules.text import check_uuid
-from shoal.consul.state.access import READ, WRITE, need
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.policies import (
+from shoal.base.parsing.durations import SECOND, format_duration
+from shoal.runtime.servers.consul.errors import ConsulError, denied
+from shoal.runtime.servers.consul.rules.text import check_uuid
+from shoal.runtime.servers.consul.state.access import READ, WRITE, need
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.policies import (
     check_id,
     check_identities,
     described_links,
@@ -21,11 +22,10 @@ from shoal.consul.state.policies import (
     role_by_name,
     stamps,
 )
-from shoal.consul.state.primary import COPIED, check_home, primary_of
-from shoal.consul.state.reader import Found, Reader
-from shoal.consul.state.rights import ACL, ANONYMOUS, GLOBAL_MANAGEMENT, token_of
-from shoal.consul.state.tree import Record
-from shoal.parsing.durations import SECOND, format_duration
+from shoal.runtime.servers.consul.state.primary import COPIED, check_home, primary_of
+from shoal.runtime.servers.consul.state.reader import Found, Reader
+from shoal.runtime.servers.consul.state.rights import ACL, ANONYMOUS, GLOBAL_MANAGEMENT, token_of
+from shoal.runtime.servers.consul.state.tree import Record
 
 _EXPIRY_MIN: Final = 60 * SECOND
 _EXPIRY_MAX: Final = 24 * 3600 * SECOND

@@ -18,13 +18,13 @@ from kvstore.entry import KEY
 from kvstore.entry import Record as Row
 from kvstore.refusals import TxnFailed
 from kvstore.results import RangeOk, TxnOk
-from shoal.consul.errors import ConsulError
-from shoal.consul.state import entries
-from shoal.consul.state.access import READ, WRITE, Access
-from shoal.consul.state.draft import Draft
-from shoal.consul.state.keys import describe
-from shoal.consul.state.reader import Found, Reader, Shown
-from shoal.consul.state.tree import Record
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state import entries
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Access
+from shoal.runtime.servers.consul.state.draft import Draft
+from shoal.runtime.servers.consul.state.keys import describe
+from shoal.runtime.servers.consul.state.reader import Found, Reader, Shown
+from shoal.runtime.servers.consul.state.tree import Record
 
 #: An operation with its kind, such as ["KV", {"Verb": "set", "Key": ...}].
 Step: TypeAlias = "Sequence[Any]"

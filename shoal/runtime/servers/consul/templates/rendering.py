@@ -16,7 +16,7 @@ from jinja2.filters import do_items
 from jinja2.lexer import TOKEN_DATA, Token, TokenStream
 from jinja2.utils import missing as no_object
 
-from shoal.consul.templates.lookups import Lookup, parse_statuses
+from shoal.runtime.servers.consul.templates.lookups import Lookup, parse_statuses
 
 #: The placeholder for missing data. The placeholder and all its attributes render as "".
 _UNKNOWN: Final = jinja2.ChainableUndefined()

@@ -13,11 +13,11 @@ from typing import Any, Final
 
 from attrs import define, frozen
 
-from shoal.consul.command.client import Client, RequestError
-from shoal.consul.templates.lookups import BYTES, Lookup, request_for
-from shoal.consul.templates.rendering import Template, TemplateFault
-from shoal.parsing.text import read_text_file
-from shoal.serf.files import replace
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.consul.command.client import Client, RequestError
+from shoal.runtime.servers.consul.templates.lookups import BYTES, Lookup, request_for
+from shoal.runtime.servers.consul.templates.rendering import Template, TemplateFault
 
 #: The quiet period in seconds before files are written, so that a burst of changes causes only one
 #: write.

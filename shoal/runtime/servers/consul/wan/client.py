@@ -17,17 +17,17 @@ import msgpack
 
 from serfevents import Member as Peer
 from serfevents import Status
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.settings import Settings
 from shoal.errors import NotRunning, Refused, ShoalError
-from shoal.node.client.client import StoreClient
-from shoal.node.client.connection import Channel, OnResponse
-from shoal.node.client.request import Request, Unsent
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.server_tag import list_servers
-from shoal.node.wire import responses as answers
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.client.connection import Channel, OnResponse
+from shoal.runtime.node.client.request import Request, Unsent
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.server_tag import list_servers
+from shoal.runtime.node.wire import responses as answers
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.settings import Settings
 
 
 class WanClient:

@@ -5,20 +5,20 @@ from __future__ import annotations
 from typing import Any, Final
 
 from serfevents import KeyChange
-from shoal.consul.agent.error_texts import not_joined
-from shoal.consul.agent.keyrings import PoolAnswered, by_server, in_pools
-from shoal.consul.agent.node import ConsulNode, describe
-from shoal.consul.agent.settings import Settings
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.translation import translated
-from shoal.consul.state import queries, rights
-from shoal.consul.state.access import Access
-from shoal.consul.wan.client import WanClient
-from shoal.consul.wan.pool import WanPool
-from shoal.consul.web.request import Reading
 from shoal.errors import CannotJoin, Refused
-from shoal.node.client.client import StoreClient
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.servers.consul.agent.error_texts import not_joined
+from shoal.runtime.servers.consul.agent.keyrings import PoolAnswered, by_server, in_pools
+from shoal.runtime.servers.consul.agent.node import ConsulNode, describe
+from shoal.runtime.servers.consul.agent.settings import Settings
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.translation import translated
+from shoal.runtime.servers.consul.state import queries, rights
+from shoal.runtime.servers.consul.state.access import Access
+from shoal.runtime.servers.consul.wan.client import WanClient
+from shoal.runtime.servers.consul.wan.pool import WanPool
+from shoal.runtime.servers.consul.web.request import Reading
 
 _NO_PATH: Final = "No path to datacenter"
 

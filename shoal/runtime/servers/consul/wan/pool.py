@@ -16,10 +16,22 @@ from typing import Final
 from raft.discovery.peers import Stage
 from serfevents import KeyChange, KeysAnswered, Status, UserEventReceived
 from serfevents import Member as Peer
-from shoal.consul.agent.encryption import agent_certificates
-from shoal.consul.agent.gossip_keys import GossipKeys
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.options import (
+from shoal.base.net.addresses import format_address
+from shoal.errors import CannotJoin, Refused
+from shoal.runtime.member.core import MemberCore
+from shoal.runtime.node.client.client import StoreClient
+from shoal.runtime.node.cluster.affinity import Affinity
+from shoal.runtime.node.cluster.server_tag import (
+    TAG,
+    ServerInfo,
+    list_servers,
+    parse_server,
+    servers_of,
+)
+from shoal.runtime.servers.consul.agent.encryption import agent_certificates
+from shoal.runtime.servers.consul.agent.gossip_keys import GossipKeys
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.options import (
     gossip_profile,
     gossip_tags,
     keyring_file,
@@ -27,13 +39,7 @@ from shoal.consul.agent.options import (
     seed,
     with_port,
 )
-from shoal.consul.agent.settings import Settings
-from shoal.errors import CannotJoin, Refused
-from shoal.member.core import MemberCore
-from shoal.net.addresses import format_address
-from shoal.node.client.client import StoreClient
-from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.server_tag import TAG, ServerInfo, list_servers, parse_server, servers_of
+from shoal.runtime.servers.consul.agent.settings import Settings
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 

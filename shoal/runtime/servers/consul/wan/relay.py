@@ -13,17 +13,17 @@ import msgpack
 from attrs import frozen
 
 from serfevents import KeyChange
-from shoal.consul.agent.keyrings import encode_answers, in_pools
-from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.state_client import StateClient
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.access import READ, WRITE, Level
-from shoal.consul.wan.datacenters import Elsewhere, access_by
-from shoal.consul.wan.pool import WanPool
 from shoal.errors import Refused
-from shoal.node.wire import responses as answers
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.node.wire import responses as answers
+from shoal.runtime.node.wire.messages import RequestKind
+from shoal.runtime.node.wire.responses import Answer, Done, Retry
+from shoal.runtime.servers.consul.agent.keyrings import encode_answers, in_pools
+from shoal.runtime.servers.consul.agent.node import ConsulNode
+from shoal.runtime.servers.consul.agent.state_client import StateClient
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.access import READ, WRITE, Level
+from shoal.runtime.servers.consul.wan.datacenters import Elsewhere, access_by
+from shoal.runtime.servers.consul.wan.pool import WanPool
 
 #: The kinds of requests that are relayed.
 _KINDS: Final = frozenset(

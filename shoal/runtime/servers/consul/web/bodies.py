@@ -16,8 +16,8 @@ from typing import Final
 
 from aiohttp import StreamReader
 
-from shoal import timeouts
-from shoal.consul.errors import ConsulError
+from shoal.base import timeouts
+from shoal.runtime.servers.consul.errors import ConsulError
 
 #: The base timeout of a body in seconds, and the number of received bytes that extends the timeout
 #: by one second.

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from shoal.consul.agent.error_texts import ConfigurationError
-from shoal.consul.agent.settings import Settings
-from shoal.frontend.tls import GO_VERIFY_FLAGS
+from shoal.runtime.servers.common.tls import GO_VERIFY_FLAGS
+from shoal.runtime.servers.consul.agent.error_texts import ConfigurationError
+from shoal.runtime.servers.consul.agent.settings import Settings
 
 #: Maps the values of `tls_min_version` to TLS versions. Versions before 1.2 are treated as 1.2,
 #: because current TLS libraries only partly support the older versions.

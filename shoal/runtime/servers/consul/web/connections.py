@@ -27,9 +27,9 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from shoal.net.limiter import Evictor
-from shoal.net.listeners import RareWarnings, files_reserved
-from shoal.platforms import files_max
+from shoal.base.net.listeners import RareWarnings, files_reserved
+from shoal.base.platforms import files_max
+from shoal.runtime.net.limiter import Evictor
 
 LOGGER = logging.getLogger("shoal.consul.http")
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from attrs import frozen
 
-from shoal.consul.errors import ConsulError
-from shoal.consul.state.reader import Found
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.state.reader import Found
 
 #: The headers of the error response to a read, except on the paths in `_SILENT`.
 REFUSED: Final = {

@@ -13,8 +13,8 @@ from zlib import MAX_WBITS, compressobj
 
 from attrs import field, frozen
 
-from shoal.consul.state.reader import Shown
-from shoal.net.turns import loop_turns
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.servers.consul.state.reader import Shown
 
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"

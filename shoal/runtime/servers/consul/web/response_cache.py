@@ -17,11 +17,11 @@ from typing import Any, Final, TypeAlias
 
 from attrs import evolve
 
-from shoal.consul import cache
-from shoal.consul.state.reader import Found
-from shoal.consul.web.reply import Reply
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import is_long, json_pieces, write_json
+from shoal.runtime.servers.consul import cache
+from shoal.runtime.servers.consul.state.reader import Found
+from shoal.runtime.servers.consul.web.reply import Reply
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import is_long, json_pieces, write_json
 
 #: Returns the cached result of a read for a version of the state, or None.
 Lookup: TypeAlias = Callable[[object], Found | None]

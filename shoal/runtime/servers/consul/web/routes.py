@@ -24,11 +24,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from shoal.consul.web.request import Request
-from shoal.consul.web.response import Response
+from shoal.runtime.servers.consul.web.request import Request
+from shoal.runtime.servers.consul.web.response import Response
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 Endpoint: TypeAlias = "Callable[[Agent, Request], Awaitable[Response]]"
 

@@ -24,17 +24,26 @@ from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
 
-import shoal.consul.endpoints  # noqa: F401 (the import registers the routes)
-from shoal.consul import page
-from shoal.consul.errors import ConsulError
-from shoal.consul.rules.networks import Networks
-from shoal.consul.state import snapshots
-from shoal.consul.web import connections
-from shoal.consul.web.bodies import Bodies
-from shoal.consul.web.certificates import ReplaceableContext, https_context
-from shoal.consul.web.connections import LimitedServer
-from shoal.consul.web.request import BadQuery, Request, check_namespace, parse_options, unescape
-from shoal.consul.web.response import (
+import shoal.runtime.servers.consul.endpoints  # noqa: F401 (the import registers the routes)
+from shoal.base.net.listeners import BACKLOG, Acceptor
+from shoal.base.net.sockets import tcp_listener
+from shoal.errors import NotRunning
+from shoal.runtime.servers.consul import page
+from shoal.runtime.servers.consul.errors import ConsulError
+from shoal.runtime.servers.consul.rules.networks import Networks
+from shoal.runtime.servers.consul.state import snapshots
+from shoal.runtime.servers.consul.web import connections
+from shoal.runtime.servers.consul.web.bodies import Bodies
+from shoal.runtime.servers.consul.web.certificates import ReplaceableContext, https_context
+from shoal.runtime.servers.consul.web.connections import LimitedServer
+from shoal.runtime.servers.consul.web.request import (
+    BadQuery,
+    Request,
+    check_namespace,
+    parse_options,
+    unescape,
+)
+from shoal.runtime.servers.consul.web.response import (
     JSON,
     Response,
     compressed,
@@ -45,14 +54,11 @@ from shoal.consul.web.response import (
     text_of,
     write_json,
 )
-from shoal.consul.web.response_cache import JsonBody
-from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
-from shoal.errors import NotRunning
-from shoal.net.listeners import BACKLOG, Acceptor
-from shoal.net.sockets import tcp_listener
+from shoal.runtime.servers.consul.web.response_cache import JsonBody
+from shoal.runtime.servers.consul.web.routes import PUBLIC, ROUTES, allowed, find
 
 if TYPE_CHECKING:
-    from shoal.consul.agent.agent import Agent
+    from shoal.runtime.servers.consul.agent.agent import Agent
 
 Address: TypeAlias = tuple[str, int]
 

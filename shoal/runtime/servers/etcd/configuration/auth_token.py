@@ -9,8 +9,8 @@ from typing import Final
 
 from attrs import frozen
 
-from shoal.etcd.configuration.flags import ConfigurationError
-from shoal.parsing.durations import SECOND, parse_duration
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.runtime.servers.etcd.configuration.flags import ConfigurationError
 
 SIGN_METHODS: Final = [
     f"{family}{bits}" for family in ("RS", "PS", "ES", "HS") for bits in (256, 384, 512)

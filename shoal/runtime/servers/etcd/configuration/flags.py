@@ -14,8 +14,13 @@ from typing import Any, Final
 
 import yaml
 
-from shoal.etcd.configuration.table import FEATURE_GATES, GATE_GROUPS, SETTINGS, Support
-from shoal.parsing.text import read_text_file
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.servers.etcd.configuration.table import (
+    FEATURE_GATES,
+    GATE_GROUPS,
+    SETTINGS,
+    Support,
+)
 
 _EXPERIMENTAL: Final = "experimental-"
 

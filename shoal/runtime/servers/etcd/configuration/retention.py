@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from attrs import frozen
 
-from shoal.etcd.configuration.flags import ConfigurationError
-from shoal.parsing.durations import SECOND, parse_duration
+from shoal.base.parsing.durations import SECOND, parse_duration
+from shoal.runtime.servers.etcd.configuration.flags import ConfigurationError
 
 
 @frozen

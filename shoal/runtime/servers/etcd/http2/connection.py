@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from shoal.errors import reduce_error
-from shoal.etcd.http2.frames import (
+from shoal.runtime.servers.etcd.http2.frames import (
     ACK,
     CONTINUATION,
     DATA,
@@ -43,8 +43,13 @@ from shoal.etcd.http2.frames import (
     frame,
     number_frame,
 )
-from shoal.etcd.http2.headers import HEADERS_SIZE_MAX, Header, HeaderReader, HeadersMalformed
-from shoal.etcd.http2.sending import FIRST_WINDOW, WINDOW_MAX, Sender, Stream
+from shoal.runtime.servers.etcd.http2.headers import (
+    HEADERS_SIZE_MAX,
+    Header,
+    HeaderReader,
+    HeadersMalformed,
+)
+from shoal.runtime.servers.etcd.http2.sending import FIRST_WINDOW, WINDOW_MAX, Sender, Stream
 
 #: The default maximum number of concurrent streams on one connection.
 STREAMS_MAX: Final = 10_000

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from shoal.etcd.http2.frames import (
+from shoal.runtime.servers.etcd.http2.frames import (
     DATA,
     END_HEADERS,
     END_STREAM,

@@ -1,5 +1,5 @@
-"""The protobuf messages of the server's methods, defined in `shoal.etcd_api`."""
+"""The protobuf messages of the server's methods, defined in `shoal.runtime.etcd_api`."""
 
-from shoal.etcd_api import pb, translation
+from shoal.runtime.etcd_api import pb, translation
 
 __all__ = ["pb", "translation"]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.etcd.messages import pb
-from shoal.etcd_api.classes import MessageClass
+from shoal.runtime.etcd_api.classes import MessageClass
+from shoal.runtime.servers.etcd.messages import pb
 
 # Methods whose messages are not named after the method.
 _NAMES: Final = {

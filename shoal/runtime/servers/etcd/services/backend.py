@@ -13,25 +13,25 @@ from google.protobuf.message import DecodeError
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from memberlist import Node
-from shoal import timeouts
+from shoal.base import timeouts
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.errors import ShoalError
-from shoal.etcd.gossip import KeyedNode
-from shoal.etcd.messages import pb
-from shoal.etcd.messages.methods import classes_of
-from shoal.etcd.services.batching import batching_of
-from shoal.etcd.services.tokens import Tokens, user_of
-from shoal.etcd.settings import Settings
-from shoal.etcd.state.operations import LARGE
-from shoal.etcd.state.records import field, varint
-from shoal.etcd.state.replica import EtcdReplica
-from shoal.etcd.state.requests import decode_answer, encode_request
-from shoal.etcd.state.state import NOSPACE
-from shoal.etcd.state.users import ROOT, Users
-from shoal.etcd.web.calls import Caller, Respond
-from shoal.etcd_api.classes import MessageClass
-from shoal.node.client.pending import Outcome
-from shoal.node.readable import until_readable
+from shoal.runtime.etcd_api.classes import MessageClass
+from shoal.runtime.node.client.pending import Outcome
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.etcd.gossip import KeyedNode
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages.methods import classes_of
+from shoal.runtime.servers.etcd.services.batching import batching_of
+from shoal.runtime.servers.etcd.services.tokens import Tokens, user_of
+from shoal.runtime.servers.etcd.settings import Settings
+from shoal.runtime.servers.etcd.state.operations import LARGE
+from shoal.runtime.servers.etcd.state.records import field, varint
+from shoal.runtime.servers.etcd.state.replica import EtcdReplica
+from shoal.runtime.servers.etcd.state.requests import decode_answer, encode_request
+from shoal.runtime.servers.etcd.state.state import NOSPACE
+from shoal.runtime.servers.etcd.state.users import ROOT, Users
+from shoal.runtime.servers.etcd.web.calls import Caller, Respond
 
 #: The etcd version whose API this server implements.
 VERSION: Final = "3.5.24"

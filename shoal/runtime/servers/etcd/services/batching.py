@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from shoal.etcd.messages import pb
-from shoal.etcd.state.operations import LARGE
-from shoal.node.wire.batches import Batching
+from shoal.runtime.node.wire.batches import Batching
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state.operations import LARGE
 
 _METHODS: Final = {
     **dict.fromkeys(("Put", "LeaseGrant", "LeaseKeepAlive", "LeaseTimeToLive"), Batching.ANYWHERE),

@@ -12,14 +12,14 @@ from typing import Any
 from attrs import frozen
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from shoal.etcd.configuration.flags import ConfigurationError
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, encoded, number_of, parsed
-from shoal.etcd.settings import read_urls
-from shoal.etcd.state.members import announced
-from shoal.etcd.state.state import Attributes
-from shoal.etcd.state.users import refused
-from shoal.etcd.web.calls import Caller, Method
+from shoal.runtime.servers.etcd.configuration.flags import ConfigurationError
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded, number_of, parsed
+from shoal.runtime.servers.etcd.settings import read_urls
+from shoal.runtime.servers.etcd.state.members import announced
+from shoal.runtime.servers.etcd.state.state import Attributes
+from shoal.runtime.servers.etcd.state.users import refused
+from shoal.runtime.servers.etcd.web.calls import Caller, Method
 
 LOGGER = logging.getLogger("shoal.etcd")
 

@@ -11,10 +11,10 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.dialects.etcd.messages import EtcdError
-from shoal.etcd.configuration.retention import Retention
-from shoal.etcd.services.backend import Backend
-from shoal.etcd.web.calls import Caller
-from shoal.node.readable import until_readable
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.etcd.configuration.retention import Retention
+from shoal.runtime.servers.etcd.services.backend import Backend
+from shoal.runtime.servers.etcd.web.calls import Caller
 
 #: Seconds between compactions in `revision` mode.
 INTERVAL: Final = 300.0

@@ -11,11 +11,11 @@ from zlib import crc32
 from kvstore.dialects.etcd.answers import key_value
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.entry import Record, make_entry
-from shoal.etcd.services.backend import Backend
-from shoal.etcd.services.large_reads import in_slices, pages
-from shoal.etcd.state.state import CORRUPT
-from shoal.etcd.web.calls import Caller
-from shoal.node.state.replica import STORE
+from shoal.runtime.node.state.replica import STORE
+from shoal.runtime.servers.etcd.services.backend import Backend
+from shoal.runtime.servers.etcd.services.large_reads import in_slices, pages
+from shoal.runtime.servers.etcd.state.state import CORRUPT
+from shoal.runtime.servers.etcd.web.calls import Caller
 
 #: Seconds between two looks at the result of the servers' last comparison.
 POLL_INTERVAL: Final = 1.0

@@ -10,13 +10,13 @@ from kvstore.dialects.etcd.messages import Code, EtcdError
 from kvstore.dialects.etcd.requests import OPERATIONS_MAX, REQUEST_SIZE_MAX
 from kvstore.dialects.etcd.sizes import LOG_OVERHEAD
 from shoal.errors import ShoalError
-from shoal.etcd.messages import pb
-from shoal.etcd.services import large_reads
-from shoal.etcd.services.backend import Backend, encoded, parsed
-from shoal.etcd.state.operations import LARGE
-from shoal.etcd.state.state import CORRUPT
-from shoal.etcd.state.users import refused
-from shoal.etcd.web.calls import Caller, Exchange, Method, Respond
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services import large_reads
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded, parsed
+from shoal.runtime.servers.etcd.state.operations import LARGE
+from shoal.runtime.servers.etcd.state.state import CORRUPT
+from shoal.runtime.servers.etcd.state.users import refused
+from shoal.runtime.servers.etcd.web.calls import Caller, Exchange, Method, Respond
 
 #: The maximum number of lease renewals in flight on one `LeaseKeepAlive` stream. Concurrent
 #: renewals share log fsyncs.

@@ -23,11 +23,11 @@ from kvstore.dialects.etcd.requests import sorts_first_keys_only
 from kvstore.entry import KEY, Record
 from kvstore.results import RangeOk
 from kvstore.steps import slices
-from shoal.etcd.messages import pb, translation
-from shoal.etcd.services.backend import Backend, encoded
-from shoal.etcd.state.records import encode_records, field, varint
-from shoal.etcd.web.calls import Caller
-from shoal.net.turns import loop_turns
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.servers.etcd.messages import pb, translation
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded
+from shoal.runtime.servers.etcd.state.records import encode_records, field, varint
+from shoal.runtime.servers.etcd.web.calls import Caller
 
 T = TypeVar("T")
 

@@ -15,11 +15,11 @@ from collections.abc import Awaitable
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
-from shoal import timeouts
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, parsed
-from shoal.etcd.state.users import refused
-from shoal.etcd.web.calls import Caller, Exchange, Method
+from shoal.base import timeouts
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import Backend, parsed
+from shoal.runtime.servers.etcd.state.users import refused
+from shoal.runtime.servers.etcd.web.calls import Caller, Exchange, Method
 
 #: The number of election timeouts without a leader after which the server closes the gRPC streams
 #: that require a leader.

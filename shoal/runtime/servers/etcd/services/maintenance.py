@@ -9,12 +9,12 @@ from tempfile import TemporaryFile
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import VERSION, Backend, encoded, parsed
-from shoal.etcd.services.cluster import servers
-from shoal.etcd.services.corruption import checksum
-from shoal.etcd.snapshots.saving import write_database
-from shoal.etcd.web.calls import Caller, Exchange, Method
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import VERSION, Backend, encoded, parsed
+from shoal.runtime.servers.etcd.services.cluster import servers
+from shoal.runtime.servers.etcd.services.corruption import checksum
+from shoal.runtime.servers.etcd.snapshots.saving import write_database
+from shoal.runtime.servers.etcd.web.calls import Caller, Exchange, Method
 
 #: The maximum number of snapshot bytes per message.
 SNAPSHOT_PART: Final = 64 << 10

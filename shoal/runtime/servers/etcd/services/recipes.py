@@ -15,12 +15,12 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code, EtcdError, WatchCreateRequest
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, encoded, parsed
-from shoal.etcd.services.watches import Watching
-from shoal.etcd.state.permissions import READ
-from shoal.etcd.web.calls import Caller, Exchange, Method
-from shoal.etcd_api.translation import key_value
+from shoal.runtime.etcd_api.translation import key_value
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded, parsed
+from shoal.runtime.servers.etcd.services.watches import Watching
+from shoal.runtime.servers.etcd.state.permissions import READ
+from shoal.runtime.servers.etcd.web.calls import Caller, Exchange, Method
 
 #: The TTL in seconds of the lease that is granted if the client provides none.
 TTL: Final = 60

@@ -11,10 +11,10 @@ from typing import Any, Final
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.messages import pb
-from shoal.etcd.messages.methods import classes_of
-from shoal.etcd.services.backend import encoded, parsed
-from shoal.etcd.web.calls import Exchange, Method
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages.methods import classes_of
+from shoal.runtime.servers.etcd.services.backend import encoded, parsed
+from shoal.runtime.servers.etcd.web.calls import Exchange, Method
 
 #: The supported versions of the gRPC reflection API. Clients try the newer version first.
 VERSIONS: Final = ("v1", "v1alpha")

@@ -18,8 +18,8 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.state.users import ROOT, Users, refused
-from shoal.etcd.web.calls import Caller
+from shoal.runtime.servers.etcd.state.users import ROOT, Users, refused
+from shoal.runtime.servers.etcd.web.calls import Caller
 
 #: The maximum number of authentication tokens for which the time of the last use is recorded.
 _TOKENS_MAX: Final = 10_000

@@ -15,11 +15,11 @@ from typing import Any, Final
 import bcrypt
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, encoded, parsed
-from shoal.etcd.state.replica import CHANGES, READS
-from shoal.etcd.state.users import refused
-from shoal.etcd.web.calls import Caller, Method
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded, parsed
+from shoal.runtime.servers.etcd.state.replica import CHANGES, READS
+from shoal.runtime.servers.etcd.state.users import refused
+from shoal.runtime.servers.etcd.web.calls import Caller, Method
 
 #: The maximum password length that bcrypt uses, in bytes.
 _PASSWORD_BYTES: Final = 72

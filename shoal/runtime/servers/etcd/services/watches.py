@@ -16,14 +16,14 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
 from kvstore.dialects.etcd.watches import WatchStream
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, parsed
-from shoal.etcd.state.permissions import READ
-from shoal.etcd.state.records import field
-from shoal.etcd.web.calls import Call, Exchange, Method
-from shoal.etcd_api.translation import event, watch_create_request
-from shoal.net.turns import loop_turns
-from shoal.node.readable import until_readable
+from shoal.runtime.etcd_api.translation import event, watch_create_request
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import Backend, parsed
+from shoal.runtime.servers.etcd.state.permissions import READ
+from shoal.runtime.servers.etcd.state.records import field
+from shoal.runtime.servers.etcd.web.calls import Call, Exchange, Method
 
 #: The events that are encoded without a pause.
 _EVENTS_MAX: Final = 1000

@@ -26,9 +26,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 
 from kvstore.dialects.etcd.messages import Code
 from shoal.errors import CannotStart
-from shoal.etcd.configuration.auth_token import JwtOptions
-from shoal.etcd.services.tokens import Tokens
-from shoal.etcd.state.users import Users, refused
+from shoal.runtime.servers.etcd.configuration.auth_token import JwtOptions
+from shoal.runtime.servers.etcd.services.tokens import Tokens
+from shoal.runtime.servers.etcd.state.users import Users, refused
 
 #: The maximum number of JSON Web Tokens whose verified claims are cached.
 _CACHED_MAX: Final = 10_000

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from shoal.etcd.snapshots.bolt_pages import (
+from shoal.runtime.servers.etcd.snapshots.bolt_pages import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from os import SEEK_END
 from typing import BinaryIO, Final
 
-from shoal.etcd.snapshots.bolt_pages import (
+from shoal.runtime.servers.etcd.snapshots.bolt_pages import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,

@@ -17,11 +17,11 @@ from kvstore.dialects.etcd.keys import session_of, to_text
 from kvstore.errors import ImportRefused
 from kvstore.snapshots.export import config_scalars
 from kvstore.store import Store
-from shoal.etcd.messages import pb
-from shoal.etcd.snapshots.bolt_reader import BoltReader, NotBolt
-from shoal.etcd.state.permissions import Permission
-from shoal.etcd.state.state import State
-from shoal.etcd.state.users import User, Users
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.snapshots.bolt_reader import BoltReader, NotBolt
+from shoal.runtime.servers.etcd.state.permissions import Permission
+from shoal.runtime.servers.etcd.state.state import State
+from shoal.runtime.servers.etcd.state.users import User, Users
 
 #: The size of an etcd database file is a multiple of this many bytes. A snapshot from `etcdctl` is
 #: 32 bytes longer, because the snapshot ends with a checksum.

@@ -25,13 +25,13 @@ from kvstore.dialects.etcd.keys import NO_END
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.errors import DecodeError, ImportRefused
 from shoal.errors import CannotStart
-from shoal.etcd.services.backend import Backend, encoded
-from shoal.etcd.snapshots.loading import read_database
-from shoal.etcd.state.importing import PART_SIZE, export_state, import_state, parts
-from shoal.etcd.state.state import State
-from shoal.etcd.web.calls import Caller
-from shoal.node.revisions import MARGIN, above_lost_numbers
-from shoal.serf.files import replace
+from shoal.runtime.node.revisions import MARGIN, above_lost_numbers
+from shoal.runtime.serf.files import replace
+from shoal.runtime.servers.etcd.services.backend import Backend, encoded
+from shoal.runtime.servers.etcd.snapshots.loading import read_database
+from shoal.runtime.servers.etcd.state.importing import PART_SIZE, export_state, import_state, parts
+from shoal.runtime.servers.etcd.state.state import State
+from shoal.runtime.servers.etcd.web.calls import Caller
 
 LOGGER = logging.getLogger("shoal.etcd")
 

@@ -14,9 +14,9 @@ from typing import Any, BinaryIO, Final, TypeAlias
 
 from kvstore.dialects.etcd.keys import lease_of, to_bytes
 from kvstore.snapshots.export import View
-from shoal.etcd.messages import pb
-from shoal.etcd.snapshots.bolt_writer import BoltWriter
-from shoal.etcd.state.state import State
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.snapshots.bolt_writer import BoltWriter
+from shoal.runtime.servers.etcd.state.state import State
 
 # (sequence of the change, revision, key, record or None for a deletion)
 _Row: TypeAlias = tuple[int, int, str, Any]

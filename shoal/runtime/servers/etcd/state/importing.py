@@ -16,9 +16,9 @@ from kvstore.commands import Rebase
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
-from shoal.etcd.messages import pb
-from shoal.etcd.state import rules
-from shoal.etcd.state.state import Operations, Outcome, State
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state import rules
+from shoal.runtime.servers.etcd.state.state import Operations, Outcome, State
 
 #: The maximum number of bytes of the imported state that one Raft log entry carries.
 PART_SIZE: Final = 1 << 20

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.messages import pb
-from shoal.etcd.state import rules
-from shoal.etcd.state.state import Attributes, Operations, Outcome, State
-from shoal.etcd.state.users import refused
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state import rules
+from shoal.runtime.servers.etcd.state.state import Attributes, Operations, Outcome, State
+from shoal.runtime.servers.etcd.state.users import refused
 
 _ACTIVATE, _DEACTIVATE = 1, 2
 

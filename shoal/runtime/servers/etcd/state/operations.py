@@ -22,10 +22,10 @@ from kvstore.dialects.etcd.requests import (
 )
 from kvstore.entry import Record
 from kvstore.steps import Steps, slices
-from shoal.etcd.messages import pb, translation
-from shoal.etcd.state import rules, shortcuts
-from shoal.etcd.state.records import encode_records
-from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
+from shoal.runtime.servers.etcd.messages import pb, translation
+from shoal.runtime.servers.etcd.state import rules, shortcuts
+from shoal.runtime.servers.etcd.state.records import encode_records
+from shoal.runtime.servers.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
 
 #: The prefix that is added to a request's method name, as in `LargePut`, if the request exceeds
 #: etcd's default limits on size or operation count. Replicas apply such a request without checking

@@ -11,7 +11,7 @@ from typing import Final
 
 from kvstore.dialects.etcd.keys import lease_of, to_bytes
 from kvstore.entry import KEY, LOCK_AND_TTL, MOD_REVISION, OWNER, VALUE, Entry, Record
-from shoal.etcd.messages import pb
+from shoal.runtime.servers.etcd.messages import pb
 
 #: The maximum size of the cache in bytes.
 SIZE_MAX: Final = 16 << 20

@@ -15,11 +15,11 @@ from kvstore.dialects.etcd import CONFIG
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from kvstore.steps import Steps
 from kvstore.store import Store
-from shoal.etcd.state import importing, members, operations, user_operations
-from shoal.etcd.state.requests import decode_request, encode_answer, encode_error
-from shoal.etcd.state.state import Operations, State
-from shoal.frontend.replica import FrontendReplica
-from shoal.node.state.replica import CannotRestore
+from shoal.runtime.node.state.replica import CannotRestore
+from shoal.runtime.servers.common.replica import FrontendReplica
+from shoal.runtime.servers.etcd.state import importing, members, operations, user_operations
+from shoal.runtime.servers.etcd.state.requests import decode_request, encode_answer, encode_error
+from shoal.runtime.servers.etcd.state.state import Operations, State
 
 #: `CHANGES` holds the requests that are replicated through the log. `READS` holds the requests that
 #: are served from the local replica.

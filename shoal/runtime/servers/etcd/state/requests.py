@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from shoal.frontend.replica import REQUEST
+from shoal.runtime.servers.common.replica import REQUEST
 
 _REVISION: Final = 8
 

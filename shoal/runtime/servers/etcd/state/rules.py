@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from shoal.etcd.state.permissions import READ, WRITE
-from shoal.etcd.state.state import State
+from shoal.runtime.servers.etcd.state.permissions import READ, WRITE
+from shoal.runtime.servers.etcd.state.state import State
 
 
 def anybody(state: State, user: str, message: Any) -> None:

@@ -14,8 +14,8 @@ from kvstore.commands import Noop, Put
 from kvstore.dialects.etcd.answers import accepted
 from kvstore.dialects.etcd.keys import session_of, to_text
 from kvstore.entry import CREATE_REVISION, MOD_REVISION, VERSION
-from shoal.etcd.state.records import field, varint
-from shoal.etcd.state.state import Outcome, State
+from shoal.runtime.servers.etcd.state.records import field, varint
+from shoal.runtime.servers.etcd.state.state import Outcome, State
 
 #: The maximum size in bytes of a request that may use a fast path. A request of this size always
 #: fits into a Raft log entry.

@@ -9,9 +9,9 @@ import msgpack
 
 from kvstore.dialects.etcd import CONFIG, Etcd
 from kvstore.store import Store
-from shoal.etcd.state.records import Records
-from shoal.etcd.state.usage import Usage
-from shoal.etcd.state.users import Users
+from shoal.runtime.servers.etcd.state.records import Records
+from shoal.runtime.servers.etcd.state.usage import Usage
+from shoal.runtime.servers.etcd.state.users import Users
 
 #: The kinds of alarms, as etcd numbers them.
 NOSPACE: Final = 1

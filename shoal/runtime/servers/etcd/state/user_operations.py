@@ -8,11 +8,11 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kvstore.dialects.etcd.messages import Code
-from shoal.etcd.messages import pb
-from shoal.etcd.state import rules
-from shoal.etcd.state.permissions import READ_AND_WRITE, Permission
-from shoal.etcd.state.state import Operation, Operations, Outcome, State
-from shoal.etcd.state.users import Users, refused
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.state import rules
+from shoal.runtime.servers.etcd.state.permissions import READ_AND_WRITE, Permission
+from shoal.runtime.servers.etcd.state.state import Operation, Operations, Outcome, State
+from shoal.runtime.servers.etcd.state.users import Users, refused
 
 
 def _change(change: Callable[[Users, Any], None]) -> Operation:

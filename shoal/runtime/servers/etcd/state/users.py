@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
-from shoal.etcd.state.permissions import (
+from shoal.runtime.servers.etcd.state.permissions import (
     NO_END,
     READ_AND_WRITE,
     Permission,

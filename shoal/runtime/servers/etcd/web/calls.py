@@ -19,10 +19,10 @@ from attrs import field, frozen
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.errors import ShoalError
-from shoal.etcd.http2.connection import Connection
-from shoal.etcd.http2.headers import Header, write_headers
-from shoal.etcd.http2.sending import Stream
-from shoal.node.client.pending import PendingRequest
+from shoal.runtime.node.client.pending import PendingRequest
+from shoal.runtime.servers.etcd.http2.connection import Connection
+from shoal.runtime.servers.etcd.http2.headers import Header, write_headers
+from shoal.runtime.servers.etcd.http2.sending import Stream
 
 LOGGER = logging.getLogger("shoal.etcd")
 

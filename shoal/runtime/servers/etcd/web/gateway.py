@@ -15,11 +15,11 @@ from google.protobuf import json_format
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.errors import ShoalError
-from shoal.etcd.messages.methods import classes_of
-from shoal.etcd.web.answers import compact, json_response
-from shoal.etcd.web.calls import Caller, Method, for_client
-from shoal.etcd.web.json_requests import parse, split_objects
-from shoal.etcd.web.origins import cors_headers
+from shoal.runtime.servers.etcd.messages.methods import classes_of
+from shoal.runtime.servers.etcd.web.answers import compact, json_response
+from shoal.runtime.servers.etcd.web.calls import Caller, Method, for_client
+from shoal.runtime.servers.etcd.web.json_requests import parse, split_objects
+from shoal.runtime.servers.etcd.web.origins import cors_headers
 
 #: Each line has a URL path, without the version prefix such as `/v3/`, and the gRPC method that
 #: serves the path.

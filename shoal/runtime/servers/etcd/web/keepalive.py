@@ -10,8 +10,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from shoal.etcd.http2.connection import Connection
-from shoal.etcd.settings import Keepalive
+from shoal.runtime.servers.etcd.http2.connection import Connection
+from shoal.runtime.servers.etcd.settings import Keepalive
 
 #: The maximum number of client pings that may violate the minimum ping interval. One more such ping
 #: closes the connection. The count is reset whenever the server sends a response.

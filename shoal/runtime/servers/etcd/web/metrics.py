@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
-from shoal import platforms
-from shoal.etcd.services.backend import VERSION, Backend
-from shoal.etcd.services.watches import Watching
-from shoal.etcd.web.calls import Telemetry
+from shoal.base import platforms
 from shoal.metrics import Family, Sample, counter, gauge, render
 from shoal.metrics.families import Labels
+from shoal.runtime.servers.etcd.services.backend import VERSION, Backend
+from shoal.runtime.servers.etcd.services.watches import Watching
+from shoal.runtime.servers.etcd.web.calls import Telemetry
 
 _STARTED: Final = time.time()
 

@@ -9,7 +9,7 @@ import re
 
 from aiohttp import web
 
-from shoal.etcd.settings import Settings
+from shoal.runtime.servers.etcd.settings import Settings
 
 
 def refusal(settings: Settings, request: web.BaseRequest) -> web.Response | None:

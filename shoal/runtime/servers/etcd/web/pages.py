@@ -12,12 +12,12 @@ from aiohttp import web
 
 from kvstore.dialects.etcd.messages import EtcdError
 from shoal.errors import ShoalError
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import VERSION, Backend
-from shoal.etcd.web.answers import json_response
-from shoal.etcd.web.calls import for_client
 from shoal.metrics import CONTENT_TYPE
-from shoal.node.readable import until_readable
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.etcd.messages import pb
+from shoal.runtime.servers.etcd.services.backend import VERSION, Backend
+from shoal.runtime.servers.etcd.web.answers import json_response
+from shoal.runtime.servers.etcd.web.calls import for_client
 
 #: The protobuf descriptors of etcd's alarm types, by enum number.
 ALARMS: Final = pb.AlarmRequest.DESCRIPTOR.fields_by_name["alarm"].enum_type.values_by_number

@@ -10,12 +10,12 @@ from typing import Any, Final, cast
 from aiohttp import web
 
 from kvstore.dialects.etcd.requests import GRPC_OVERHEAD
-from shoal import timeouts
-from shoal.etcd.http2.connection import STREAM_WINDOW, Connection
-from shoal.etcd.http2.frames import PAYLOAD_MAX, PREFACE, Error
-from shoal.etcd.settings import Settings
-from shoal.etcd.web.calls import Calls, Method, Telemetry
-from shoal.etcd.web.keepalive import KeepaliveMonitor
+from shoal.base import timeouts
+from shoal.runtime.servers.etcd.http2.connection import STREAM_WINDOW, Connection
+from shoal.runtime.servers.etcd.http2.frames import PAYLOAD_MAX, PREFACE, Error
+from shoal.runtime.servers.etcd.settings import Settings
+from shoal.runtime.servers.etcd.web.calls import Calls, Method, Telemetry
+from shoal.runtime.servers.etcd.web.keepalive import KeepaliveMonitor
 
 #: The grace period in seconds for connections to close when the server stops.
 FAREWELL: Final = 0.2

@@ -21,7 +21,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from shoal.errors import CannotStart
-from shoal.etcd.web.der import Name, RevocationList, read_certificate, read_list
+from shoal.runtime.servers.etcd.web.der import Name, RevocationList, read_certificate, read_list
 
 LOGGER = logging.getLogger("shoal.etcd")
 

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any, Final
 
 from shoal.errors import CannotStart
-from shoal.etcd.settings import Settings
-from shoal.etcd.web.revocation import RevocationFile
-from shoal.frontend.tls import GO_VERIFY_FLAGS, ReloadingContext, restrict_ciphers
+from shoal.runtime.servers.common.tls import GO_VERIFY_FLAGS, ReloadingContext, restrict_ciphers
+from shoal.runtime.servers.etcd.settings import Settings
+from shoal.runtime.servers.etcd.web.revocation import RevocationFile
 
 _VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 

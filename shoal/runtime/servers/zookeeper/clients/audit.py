@@ -9,10 +9,10 @@ import logging
 from typing import Final
 
 from kvstore.dialects.zookeeper.values import ZookeeperError
-from shoal.parsing.text import printable
-from shoal.zookeeper.state.access import AUTHENTICATED, Identities
-from shoal.zookeeper.wire.jute import JuteError, Reader
-from shoal.zookeeper.wire.requests import CREATES, Op, read_change, read_parts
+from shoal.base.parsing.text import printable
+from shoal.runtime.servers.zookeeper.state.access import AUTHENTICATED, Identities
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader
+from shoal.runtime.servers.zookeeper.wire.requests import CREATES, Op, read_change, read_parts
 
 LOGGER = logging.getLogger("shoal.zookeeper.audit")
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from cryptography import x509
 
-from shoal.zookeeper.settings import Security
-from shoal.zookeeper.state.access import FORMER_X509, SUPER, digest_of
+from shoal.runtime.servers.zookeeper.settings import Security
+from shoal.runtime.servers.zookeeper.state.access import FORMER_X509, SUPER, digest_of
 
 #: The maximum number of identities of a connection, and the maximum length of a `digest` identity.
 #: The limits are needed because every log entry that a connection writes contains its identities.

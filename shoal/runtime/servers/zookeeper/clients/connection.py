@@ -20,21 +20,27 @@ from time import perf_counter
 from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.net.addresses import format_address
 from shoal.errors import ShoalError
-from shoal.net.addresses import format_address
-from shoal.net.turns import loop_turns
-from shoal.node.readable import until_readable
-from shoal.zookeeper.clients.audit import audit
-from shoal.zookeeper.clients.authentication import Authentication
-from shoal.zookeeper.clients.sessions import LOGGER, Sessions
-from shoal.zookeeper.clients.traffic import Traffic, total
-from shoal.zookeeper.clients.writes import BATCH_MAX, BATCH_SIZE_MAX, Grant, Outcome, Write
-from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import Identities
-from shoal.zookeeper.state.reads import READS, Asker
-from shoal.zookeeper.wire.jute import JuteError, Reader, pack_buffer, pack_text
-from shoal.zookeeper.wire.requests import CHANGES, NODE_READS, Op
+from shoal.runtime.net.turns import loop_turns
+from shoal.runtime.node.readable import until_readable
+from shoal.runtime.servers.zookeeper.clients.audit import audit
+from shoal.runtime.servers.zookeeper.clients.authentication import Authentication
+from shoal.runtime.servers.zookeeper.clients.sessions import LOGGER, Sessions
+from shoal.runtime.servers.zookeeper.clients.traffic import Traffic, total
+from shoal.runtime.servers.zookeeper.clients.writes import (
+    BATCH_MAX,
+    BATCH_SIZE_MAX,
+    Grant,
+    Outcome,
+    Write,
+)
+from shoal.runtime.servers.zookeeper.settings import Settings
+from shoal.runtime.servers.zookeeper.state.access import Identities
+from shoal.runtime.servers.zookeeper.state.reads import READS, Asker
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader, pack_buffer, pack_text
+from shoal.runtime.servers.zookeeper.wire.requests import CHANGES, NODE_READS, Op
 
 #: Seconds in which a client has to complete its handshake.
 HANDSHAKE_TIMEOUT: Final = 10.0

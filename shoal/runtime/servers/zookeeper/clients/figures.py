@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.dialects.zookeeper.nodes import ephemerals, session_id
-from shoal import platforms
+from shoal.base import platforms
 from shoal.metrics import Family, gauge, render
-from shoal.zookeeper.clients.sessions import Sessions
-from shoal.zookeeper.settings import Settings
+from shoal.runtime.servers.zookeeper.clients.sessions import Sessions
+from shoal.runtime.servers.zookeeper.settings import Settings
 
 #: The version in ZooKeeper's format, which clients parse. The date is ZooKeeper 3.8.0's.
 VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"

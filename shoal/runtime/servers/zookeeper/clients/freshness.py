@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal import timeouts
-from shoal.zookeeper.ensemble import ZookeeperNode
+from shoal.base import timeouts
+from shoal.runtime.servers.zookeeper.ensemble import ZookeeperNode
 
 #: The maximum delay of a read, in seconds.
 DELAY_MAX: Final = 0.25

@@ -11,8 +11,8 @@ from html import escape
 from typing import Any, Final
 
 from shoal.metrics.serving import OK, Page
-from shoal.zookeeper.clients.figures import DELETING, VERSION, Figures
-from shoal.zookeeper.clients.sessions import Client
+from shoal.runtime.servers.zookeeper.clients.figures import DELETING, VERSION, Figures
+from shoal.runtime.servers.zookeeper.clients.sessions import Client
 
 
 def command_page(figures: Figures, path: str) -> Page:

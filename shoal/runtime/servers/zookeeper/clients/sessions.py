@@ -14,16 +14,16 @@ from typing import Final, Protocol
 from kvstore.dialects.zookeeper.quotas import exceeded
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from kvstore.dialects.zookeeper.values import WatchedEvent
-from shoal import timeouts
+from shoal.base import timeouts
+from shoal.base.parsing.text import printable
 from shoal.errors import ShoalError
-from shoal.parsing.text import printable
-from shoal.zookeeper.clients.freshness import Freshness
-from shoal.zookeeper.clients.traffic import Traffic, total
-from shoal.zookeeper.clients.writes import Grant, Writes, wall_time
-from shoal.zookeeper.ensemble import ZookeeperNode
-from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import Identities
-from shoal.zookeeper.state.replica import (
+from shoal.runtime.servers.zookeeper.clients.freshness import Freshness
+from shoal.runtime.servers.zookeeper.clients.traffic import Traffic, total
+from shoal.runtime.servers.zookeeper.clients.writes import Grant, Writes, wall_time
+from shoal.runtime.servers.zookeeper.ensemble import ZookeeperNode
+from shoal.runtime.servers.zookeeper.settings import Settings
+from shoal.runtime.servers.zookeeper.state.access import Identities
+from shoal.runtime.servers.zookeeper.state.replica import (
     ATTACH,
     CLOSE,
     CONFIG_NODE,

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from shoal.zookeeper.clients.figures import DELETING, VERSION, Figures
-from shoal.zookeeper.clients.traffic import total
-from shoal.zookeeper.wire.requests import CREATES, Op
+from shoal.runtime.servers.zookeeper.clients.figures import DELETING, VERSION, Figures
+from shoal.runtime.servers.zookeeper.clients.traffic import total
+from shoal.runtime.servers.zookeeper.wire.requests import CREATES, Op
 
 #: ZooKeeper's abbreviations of request types; 0 stands for the handshake.
 _OPERATIONS: Final[dict[int, str]] = {

@@ -22,13 +22,19 @@ from attrs import define
 
 from shoal.coordination.errors import OutcomeUnknown
 from shoal.errors import Refused, ShoalError
-from shoal.node.admission import OVERHEAD, Admission
-from shoal.node.client.local import Pending
-from shoal.node.client.pending import plain
-from shoal.zookeeper.ensemble import ZookeeperNode
-from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import FORMER_X509, SUPER, Identities
-from shoal.zookeeper.state.replica import BATCH, CHANGE, WRITE, Option, encode_request
+from shoal.runtime.node.admission import OVERHEAD, Admission
+from shoal.runtime.node.client.local import Pending
+from shoal.runtime.node.client.pending import plain
+from shoal.runtime.servers.zookeeper.ensemble import ZookeeperNode
+from shoal.runtime.servers.zookeeper.settings import Settings
+from shoal.runtime.servers.zookeeper.state.access import FORMER_X509, SUPER, Identities
+from shoal.runtime.servers.zookeeper.state.replica import (
+    BATCH,
+    CHANGE,
+    WRITE,
+    Option,
+    encode_request,
+)
 
 #: The maximum number of requests in a log entry, and the total size in bytes at which no further
 #: request is added to the entry.

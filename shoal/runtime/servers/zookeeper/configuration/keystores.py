@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 
 from shoal.errors import CannotStart, describe_os_error
-from shoal.zookeeper.wire.jute import JuteError, Reader
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes

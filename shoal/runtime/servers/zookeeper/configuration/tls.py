@@ -14,9 +14,13 @@ from attrs import frozen
 from cryptography.hazmat.primitives import serialization
 
 from shoal.errors import CannotStart
-from shoal.frontend.tls import TLS13_SUITES, ReloadingContext, restrict_ciphers
-from shoal.zookeeper.configuration.keystores import KeyStore
-from shoal.zookeeper.configuration.values import ConfigurationError, Values, read_text
+from shoal.runtime.servers.common.tls import TLS13_SUITES, ReloadingContext, restrict_ciphers
+from shoal.runtime.servers.zookeeper.configuration.keystores import KeyStore
+from shoal.runtime.servers.zookeeper.configuration.values import (
+    ConfigurationError,
+    Values,
+    read_text,
+)
 
 _PEM: Final = serialization.Encoding.PEM
 _TLS12, _TLS13 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3

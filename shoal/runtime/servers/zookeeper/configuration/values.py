@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from shoal.base.parsing.text import read_text_file
 from shoal.errors import CannotStart, describe_os_error
-from shoal.parsing.text import read_text_file
-from shoal.zookeeper.configuration.table import OFF, Treatment, find_setting
+from shoal.runtime.servers.zookeeper.configuration.table import OFF, Treatment, find_setting
 
 PORT_MAX: Final = 65_535
 

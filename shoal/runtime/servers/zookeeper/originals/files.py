@@ -18,9 +18,9 @@ from typing import Final
 from attrs import define, field
 
 from kvstore.dialects.zookeeper.nodes import is_path, parent_of
-from shoal.zookeeper.originals.tree import Transaction, Tree, Znode
-from shoal.zookeeper.wire.jute import JuteError, Reader
-from shoal.zookeeper.wire.requests import OPEN, read_acl
+from shoal.runtime.servers.zookeeper.originals.tree import Transaction, Tree, Znode
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader
+from shoal.runtime.servers.zookeeper.wire.requests import OPEN, read_acl
 
 _SNAPSHOT_MAGIC, _LOG_MAGIC = 0x5A4B534E, 0x5A4B4C47
 _LOG_HEADER_SIZE: Final = 16

@@ -14,17 +14,21 @@ from typing import Final
 
 from kvstore.dialects.zookeeper.nodes import Node, parent_of
 from kvstore.dialects.zookeeper.values import Stat
+from shoal.base.parsing.text import printable
+from shoal.base.platforms import sync_path
 from shoal.errors import CannotStart
-from shoal.parsing.text import printable
-from shoal.platforms import sync_path
-from shoal.zookeeper.ensemble import ZookeeperNode, private_key
-from shoal.zookeeper.originals.files import NotReadable, find_files, read_directories
-from shoal.zookeeper.originals.tree import Tree
-from shoal.zookeeper.settings import Settings
-from shoal.zookeeper.state.access import is_valid
-from shoal.zookeeper.state.loading import encode_tree
-from shoal.zookeeper.state.replica import IMPORT
-from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
+from shoal.runtime.servers.zookeeper.ensemble import ZookeeperNode, private_key
+from shoal.runtime.servers.zookeeper.originals.files import (
+    NotReadable,
+    find_files,
+    read_directories,
+)
+from shoal.runtime.servers.zookeeper.originals.tree import Tree
+from shoal.runtime.servers.zookeeper.settings import Settings
+from shoal.runtime.servers.zookeeper.state.access import is_valid
+from shoal.runtime.servers.zookeeper.state.loading import encode_tree
+from shoal.runtime.servers.zookeeper.state.replica import IMPORT
+from shoal.runtime.servers.zookeeper.wire.requests import REQUEST_SIZE_LIMIT, Acl
 
 #: The maximum number of bytes of the encoded tree in one log entry.
 ENTRY_SIZE: Final = 2 << 20

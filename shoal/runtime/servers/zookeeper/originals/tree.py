@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from attrs import define, field
 
 from kvstore.dialects.zookeeper.nodes import CONTAINER, TTL_MAX, parent_of
-from shoal.zookeeper.wire.jute import JuteError, Reader
-from shoal.zookeeper.wire.requests import CREATES, OPEN, Acl, Op, read_acl
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader
+from shoal.runtime.servers.zookeeper.wire.requests import CREATES, OPEN, Acl, Op, read_acl
 
 _ERROR, _CREATE_SESSION, _DELETE_CONTAINER = -1, -10, 20
 

@@ -34,7 +34,7 @@ from kvstore.dialects.zookeeper.values import (
 )
 from kvstore.steps import Steps, complete
 from kvstore.store import Store
-from shoal.zookeeper.wire.requests import OPEN, Acl, Change, Entry
+from shoal.runtime.servers.zookeeper.wire.requests import OPEN, Acl, Change, Entry
 
 READ, WRITE, CREATE, DELETE, ADMIN = 1, 2, 4, 8, 16
 

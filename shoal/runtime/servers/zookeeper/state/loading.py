@@ -15,8 +15,8 @@ from kvstore.dialects.zookeeper.values import Stat
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.state.directories import Directories
 from kvstore.store import Store
-from shoal.zookeeper.state.access import AccessLists
-from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
+from shoal.runtime.servers.zookeeper.state.access import AccessLists
+from shoal.runtime.servers.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
 
 
 def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:

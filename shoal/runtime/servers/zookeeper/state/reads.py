@@ -19,9 +19,9 @@ from kvstore.dialects.zookeeper.values import (
     WatcherType,
     ZookeeperError,
 )
-from shoal.zookeeper.state.access import ADMIN, AUTHENTICATED, READ, Identities
-from shoal.zookeeper.state.replica import ZookeeperReplica
-from shoal.zookeeper.wire.jute import (
+from shoal.runtime.servers.zookeeper.state.access import ADMIN, AUTHENTICATED, READ, Identities
+from shoal.runtime.servers.zookeeper.state.replica import ZookeeperReplica
+from shoal.runtime.servers.zookeeper.wire.jute import (
     Reader,
     pack_buffer,
     pack_int,
@@ -29,7 +29,7 @@ from shoal.zookeeper.wire.jute import (
     pack_text,
     pack_vector,
 )
-from shoal.zookeeper.wire.requests import LAST_PART, Op, pack_part, read_parts
+from shoal.runtime.servers.zookeeper.wire.requests import LAST_PART, Op, pack_part, read_parts
 
 #: The maximum total size of a multi-read response, in bytes. The limit is needed because each read
 #: may return a large node.

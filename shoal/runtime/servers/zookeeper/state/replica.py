@@ -45,9 +45,9 @@ from kvstore.dialects.zookeeper.values import (
 )
 from kvstore.results import TickOk
 from kvstore.steps import Steps, complete
-from shoal.frontend.replica import REQUEST, FrontendReplica
-from shoal.node.state.replica import CannotRestore
-from shoal.zookeeper.state.access import (
+from shoal.runtime.node.state.replica import CannotRestore
+from shoal.runtime.servers.common.replica import REQUEST, FrontendReplica
+from shoal.runtime.servers.zookeeper.state.access import (
     READ,
     SYSTEM_NODES,
     AccessLists,
@@ -55,10 +55,10 @@ from shoal.zookeeper.state.access import (
     Permits,
     allows,
 )
-from shoal.zookeeper.state.loading import Row, decode_tree, load
-from shoal.zookeeper.state.response_cache import ResponseCache
-from shoal.zookeeper.wire.jute import JuteError, Reader, pack_stat
-from shoal.zookeeper.wire.requests import (
+from shoal.runtime.servers.zookeeper.state.loading import Row, decode_tree, load
+from shoal.runtime.servers.zookeeper.state.response_cache import ResponseCache
+from shoal.runtime.servers.zookeeper.wire.jute import JuteError, Reader, pack_stat
+from shoal.runtime.servers.zookeeper.wire.requests import (
     LAST_PART,
     REQUEST_SIZE_LIMIT,
     Change,

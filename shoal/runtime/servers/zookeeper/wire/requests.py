@@ -26,7 +26,7 @@ from kvstore.dialects.zookeeper.values import (
     SetDataResult,
     ZookeeperError,
 )
-from shoal.zookeeper.wire.jute import (
+from shoal.runtime.servers.zookeeper.wire.jute import (
     Reader,
     pack_int,
     pack_stat,

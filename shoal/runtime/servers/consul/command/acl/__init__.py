@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from shoal.consul.command.acl.auth_methods import (
+from shoal.runtime.servers.consul.command.acl.auth_methods import (
     method_create,
     method_read,
     method_update,
     rule_create,
     rule_update,
 )
-from shoal.consul.command.acl.policies import (
+from shoal.runtime.servers.consul.command.acl.policies import (
     policy_create,
     policy_update,
     role_create,
     role_update,
 )
-from shoal.consul.command.acl.records import deleter, lister, reader
-from shoal.consul.command.acl.tokens import (
+from shoal.runtime.servers.consul.command.acl.records import deleter, lister, reader
+from shoal.runtime.servers.consul.command.acl.tokens import (
     bootstrap,
     set_agent_token,
     token_clone,
@@ -27,7 +27,7 @@ from shoal.consul.command.acl.tokens import (
     token_update,
     translate_rules,
 )
-from shoal.consul.command.line import Command, Line, Option
+from shoal.runtime.servers.consul.command.line import Command, Line, Option
 
 ABOUT: Final = "Manages tokens, policies, roles, auth methods and binding rules."
 

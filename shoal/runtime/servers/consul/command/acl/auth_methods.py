@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from shoal.consul.command.acl.options import id_of, read_value
-from shoal.consul.command.acl.output import (
+from shoal.runtime.servers.consul.command.acl.options import id_of, read_value
+from shoal.runtime.servers.consul.command.acl.output import (
     Record,
     describe_method,
     describe_rule,
     show,
 )
-from shoal.consul.command.line import CommandError, Line
+from shoal.runtime.servers.consul.command.line import CommandError, Line
 
 #: `_METHOD` maps each field of an auth method to its command-line option, and `_RULE` does the same
 #: for a binding rule.

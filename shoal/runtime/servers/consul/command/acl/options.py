@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from typing import Final
 
-from shoal.consul.command.acl.output import Record
-from shoal.consul.command.line import CommandError, Line
-from shoal.consul.rules.policies import BadRules, translate
-from shoal.parsing.text import read_text_file
+from shoal.base.parsing.text import read_text_file
+from shoal.runtime.servers.consul.command.acl.output import Record
+from shoal.runtime.servers.consul.command.line import CommandError, Line
+from shoal.runtime.servers.consul.rules.policies import BadRules, translate
 
 #: Maps each ACL record type to its plural, which is the last path segment of its list endpoint.
 PLURALS: Final = {

@@ -7,8 +7,8 @@ import json
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from shoal.consul.command.line import Line
-from shoal.parsing.text import printable
+from shoal.base.parsing.text import printable
+from shoal.runtime.servers.consul.command.line import Line
 
 Record: TypeAlias = dict[str, Any]
 Describe: TypeAlias = Callable[[Record], str]

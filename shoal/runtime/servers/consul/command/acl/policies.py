@@ -2,10 +2,21 @@
 
 from __future__ import annotations
 
-from shoal.consul.command.acl.options import id_of, links_of, merged, named, read_value
-from shoal.consul.command.acl.output import Record, describe_policy, describe_role, show
-from shoal.consul.command.acl.tokens import rules_of_token
-from shoal.consul.command.line import CommandError, Line
+from shoal.runtime.servers.consul.command.acl.options import (
+    id_of,
+    links_of,
+    merged,
+    named,
+    read_value,
+)
+from shoal.runtime.servers.consul.command.acl.output import (
+    Record,
+    describe_policy,
+    describe_role,
+    show,
+)
+from shoal.runtime.servers.consul.command.acl.tokens import rules_of_token
+from shoal.runtime.servers.consul.command.line import CommandError, Line
 
 
 def _policy(line: Line, known: Record) -> Record:

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from shoal.consul.command.acl.options import PLURALS, id_of
-from shoal.consul.command.acl.output import (
+from shoal.runtime.servers.consul.command.acl.options import PLURALS, id_of
+from shoal.runtime.servers.consul.command.acl.output import (
     Describe,
     describe_listed,
     describe_method,
@@ -21,7 +21,7 @@ from shoal.consul.command.acl.output import (
     listed,
     show,
 )
-from shoal.consul.command.line import Line
+from shoal.runtime.servers.consul.command.line import Line
 
 Run: TypeAlias = Callable[[Line], int]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from shoal.consul.command.acl.options import (
+from shoal.runtime.servers.consul.command.acl.options import (
     id_of,
     links_of,
     merged,
@@ -12,9 +12,9 @@ from shoal.consul.command.acl.options import (
     translated,
     whole_id,
 )
-from shoal.consul.command.acl.output import describe_token, show
-from shoal.consul.command.client import Client
-from shoal.consul.command.line import CommandError, Line
+from shoal.runtime.servers.consul.command.acl.output import describe_token, show
+from shoal.runtime.servers.consul.command.client import Client
+from shoal.runtime.servers.consul.command.line import CommandError, Line
 
 #: The options that make `token update` add to a field instead of replacing the field.
 _MERGED: Final = {

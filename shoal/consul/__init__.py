@@ -1,0 +1,1 @@
+"""The test server `shoal.consul.testing`. The code is in `shoal.runtime.servers`."""

@@ -1,0 +1,1 @@
+"""Network helpers that only the runtime uses."""

@@ -1,0 +1,1 @@
+"""Servers that are compatible with Consul, etcd and ZooKeeper."""

@@ -1,0 +1,1 @@
+"""The blocking `Member`, `Node` and `connect`, which `shoal.sync` exports."""

@@ -1,0 +1,1 @@
+"""`SerfAgent`, which combines `memberlist`, `serfevents` and `vivaldi` without I/O."""
