@@ -1,1 +1,6 @@
-"""Internal helpers of the glue and the runtime. Of `shoal`, they import only `errors`."""
+"""Internal helpers that the toolkit's glue and the runtime share.
+
+`engine` is the background I/O thread, `net` has sockets and TLS, and `parsing` reads arguments and
+files. They import nothing else of `shoal` but `errors`. A helper that only the runtime needs
+belongs in `shoal.runtime`.
+"""

@@ -1,1 +1,1 @@
-"""Local addresses, address formatting, sockets, TLS, connection limits and subprocess pipes."""
+"""Network helpers of the glue and the runtime: addresses, sockets, listeners and TLS."""

@@ -1,18 +1,8 @@
-"""The Serf agent, which combines the `memberlist`, `serfevents` and `vivaldi` state machines.
+"""The command `shoal agent`, which runs a `SerfAgent` as a process.
 
 The RPC protocol, the event handlers and the file formats are compatible with HashiCorp's Serf
 agent, so the same clients and scripts work with both agents. The two agents can also share a
 cluster. This agent accepts most of Serf's flags; `options.py` lists the unsupported flags.
-
-`SerfAgent` belongs to the toolkit, and does no I/O:
-
-| module | contents |
-|---|---|
-| agent.py, routing.py, coordinates.py | `SerfAgent`, which combines the three state machines |
-| errors.py | its exceptions, each a subclass of `memberlist`'s and of `serfevents`' |
-| pool.py | the datacenter check for joining a Consul gossip pool |
-
-The other modules belong to the runtime, and make up the command `shoal agent`:
 
 | module | contents |
 |---|---|
