@@ -8,14 +8,21 @@ from __future__ import annotations
 import email
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
 import tomllib
 import zipfile
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+
+from tests.manual import blocks
+from tests.support.ports import free_port
+from tests.support.reports import copy_folder, free_network
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
 
@@ -90,6 +97,38 @@ def test_an_installed_shoal_runs_the_main_job(
         for each in extra
     }
     assert installed & extras <= {"shoal"}  # which is in an extra for the sake of another
+
+
+def test_the_toolkit_runs_without_the_runtime(sources, tmp_path, monkeypatch):
+    def start(folder, *words):
+        """Start a program, and return a function that waits for a text in its output."""
+        log = folder / f"{words[1]}.log"
+        output = stack.enter_context(log.open("w"))
+        options = {"cwd": folder, "env": ENVIRONMENT, "stdout": output, "stderr": output}
+        process = stack.enter_context(subprocess.Popen([python, "-u", *words], **options))
+        stack.callback(process.kill)
+        return lambda text: wait_until(lambda: text in log.read_text(), log.read_text, timeout=60)
+
+    monkeypatch.setitem(ENVIRONMENT, "KEY", "5e" * 32)
+    monkeypatch.setitem(ENVIRONMENT, "CREDENTIALS_DIRECTORY", "secrets")
+    python = environment(tmp_path / "venv", f"{sources['wheel']}[http]", "hypothesis") / "python"
+    (runtime,) = tmp_path.glob("venv/lib/*/site-packages/shoal/runtime")
+    shutil.rmtree(runtime)
+    shutil.copytree(ROOT / "examples", tmp_path / "examples")
+    gossip, total, cluster, test = blocks("../README.md", "python")
+    (tmp_path / "total.py").write_text(total)
+    (tmp_path / "cluster.py").write_text(re.sub(r"700\d", lambda _: str(free_port()), cluster))
+    reports, host = copy_folder(tmp_path / "reports"), f"{free_network()}.1"
+
+    assert "Killed the leader" in run(python, "-m", "examples.registry", folder=tmp_path)
+    assert "MemberFailed c" in run(python, "-c", gossip, folder=tmp_path)
+    assert "[5, 5, 5]" in run(python, "total.py", folder=tmp_path)
+    run(python, "-c", f"{test}test_replicas_agree()", folder=tmp_path)
+    with ExitStack() as stack:
+        for wait_for in [start(tmp_path, "cluster.py", name) for name in "abc"]:
+            wait_for("with leader")
+        start(reports, "server.py", "a", f"{host}:7900", "--alone")("is saved")
+        assert run(python, "client.py", f"a=https://{host}:7903", folder=reports) == "visit 1\n"
 
 
 @pytest.mark.parametrize(
