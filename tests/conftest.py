@@ -89,9 +89,9 @@ NEEDS_EXTRAS = (
     "tests/shoal/examples/test_fastapi_raft.py",
     "tests/shoal/examples/test_second_start.py",
     "tests/shoal/examples/test_websocket.py",
-    "tests/test_api_changes.py",
-    "tests/test_pickling.py",
-    "tests/test_site.py",
+    "tests/project/test_api_changes.py",
+    "tests/packages/test_pickling.py",
+    "tests/project/test_site.py",
 )
 INSTALL_EXTRAS = "pip install -c .ci/constraints.txt '.[test,examples]'"
 

@@ -1,4 +1,4 @@
-"""Test `toolkit.py` under generated faults, with `python -m pytest examples/test_toolkit.py`.
+"""Test `toolkit.py` under generated faults: `python -m pytest examples/drivers/test_toolkit.py`.
 
 To test your own service in this way, copy this file. `by_name=True` gives the `Cluster` a message
 transport, `disk` gives each host a disk, and `cluster.machines` has the running instances by name.

@@ -1,7 +1,7 @@
 """A custom service on Raft: a counter that is replicated across several servers.
 
 `Tally` is the application, and `raft.statemachine` replicates it. You supply only a transport and
-storage; see `transports/zeromq_sqlite.py`. To run it in the simulator, which supplies both:
+storage; see `../transports/zeromq_sqlite.py`. To run it in the simulator, which supplies both:
 
     pytest test_counter.py
 """

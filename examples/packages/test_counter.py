@@ -1,6 +1,6 @@
 """How to test a custom service. This test of `counter.py` takes about 15 seconds.
 
-    pip install '.[test-toolkit]' && python -m pytest examples/test_counter.py
+    pip install '.[test-toolkit]' && python -m pytest examples/packages/test_counter.py
 
 Servers run in virtual time, and Hypothesis chooses the calls and the faults. The test detects lost
 writes, stale reads, incomplete snapshots and missing fsyncs.

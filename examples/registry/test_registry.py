@@ -1,4 +1,4 @@
-"""Test `registry/` under generated faults, with `python -m pytest examples/test_registry.py`."""
+"""Test the registry under faults: `python -m pytest examples/registry/test_registry.py`."""
 
 from collections import defaultdict
 from itertools import count

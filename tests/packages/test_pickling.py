@@ -17,7 +17,7 @@ import pytest
 import serfevents
 from tests.copy_shared import FIVE
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 #: Arguments of constructors, by annotation. Any other parameter gets an enum member or its name.
 SAMPLES = {

@@ -1,4 +1,4 @@
-"""The example of testing an application, `examples/test_counter.py`, finds planted bugs."""
+"""`examples/packages/test_counter.py`, which tests an application, finds planted bugs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ settings.register_profile(
 
 def recipe(**planted: object) -> dict[str, Any]:
     """Return the names of the recipe, some of them planted."""
-    source = (ROOT / "examples" / "test_counter.py").read_text()
+    source = (ROOT / "examples" / "packages" / "test_counter.py").read_text()
     names: dict[str, Any] = {}
     before = settings.get_current_profile_name()
     settings.load_profile("recipe")

@@ -19,7 +19,7 @@ import raft.statemachine
 import raft.testing
 import raft.testing.strategies as consensus
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 both = pytest.mark.parametrize("s", [gossip, consensus], ids=["gossip", "raft"])
 
 

@@ -28,7 +28,8 @@ HARMLESS = {
     "memberlist.outputs.KeyChanged.key",  # of the members' key-value state
     "serfevents.outputs.Broadcast.key",  # identifies what the broadcast replaces
     "serfevents.testing.host.Birth.keys",  # a function
-    "shoal.runtime.servers.consul.agent.settings.Settings.acl_token_persistence",  # These three are Booleans.
+    # Booleans
+    "shoal.runtime.servers.consul.agent.settings.Settings.acl_token_persistence",
     "shoal.runtime.servers.consul.agent.settings.Settings.encrypt_verify_incoming",
     "shoal.runtime.servers.consul.agent.settings.Settings.encrypt_verify_outgoing",
 }

@@ -67,14 +67,16 @@ def test_the_lock_ends_with_its_session():
 
 @pytest.mark.smoke
 def test_a_holder_gives_up_at_its_deadline():
-    output = run("kvstore", "../lock_holder.py")
+    output = run("kvstore", "lock_holder.py")
 
     assert re.fullmatch(r"token: \d+\n.*without a renewal: None\n", output)
 
 
 @pytest.mark.real_time
 def test_racing_front_ends_sell_each_seat_once():
-    output = subprocess.check_output([sys.executable, ROOT / "examples" / "booking.py"], text=True)
+    output = subprocess.check_output(
+        [sys.executable, ROOT / "examples" / "sharding" / "booking.py"], text=True
+    )
 
     assert re.findall(r"seats (\d) to", output) == ["1", "3", "5"]
     assert "the same seats" in output

@@ -14,7 +14,7 @@ import pytest
 from tests.support.releases import RELEASES
 from tests.support.source import PACKAGES
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 README = (ROOT / "README.md").read_text()
 

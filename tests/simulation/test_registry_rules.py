@@ -1,14 +1,14 @@
-"""`examples/test_registry.py` passes the example, and finds each broken rule and planted bug."""
+"""The registry's own test passes the example, and finds each broken rule and planted bug."""
 
 import inspect
 from math import inf
 from textwrap import dedent
 
 import pytest
-import test_registry as example
 from attrs import evolve
 from hypothesis import Phase, given, seed
 from registry import catalogue
+from registry import test_registry as example
 from registry.agent import Agent
 from registry.messages import Done, decode
 from registry.server import Server

@@ -1,4 +1,4 @@
-"""`examples/lock_holder.py` and the follower of `kvstore/README.md`, in the Raft simulator."""
+"""`examples/packages/lock_holder.py` and the follower of `kvstore/README.md`, in the simulator."""
 
 from contextlib import suppress
 from itertools import count, pairwise
@@ -20,7 +20,7 @@ NAMES, TTL = ("n1", "n2", "n3"), 2.0
 
 
 def example(name, old="", new=""):
-    sources = (ROOT / "examples/lock_holder.py").read_text(), *blocks(GUIDE, "python")
+    sources = (ROOT / "examples/packages/lock_holder.py").read_text(), *blocks(GUIDE, "python")
     [source] = [it for it in sources if f"class {name}:" in it]
     if old not in source:
         raise LookupError(old)

@@ -1,4 +1,4 @@
-"""`examples/toolkit.py` with clocks days apart, crashes, partitions and lost disks."""
+"""`examples/drivers/toolkit.py` with clocks days apart, crashes, partitions and lost disks."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""`examples/test_toolkit.py` passes the example, and shrinks planted bugs to a few steps."""
+"""`examples/drivers/test_toolkit.py` passes the example, and shrinks planted bugs."""
 
 from random import Random
 

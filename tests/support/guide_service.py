@@ -10,9 +10,9 @@ from contextlib import ExitStack, suppress
 from urllib.request import ProxyHandler, build_opener
 
 from tests.manual import blocks
+from tests.support.environment import ENVIRONMENT
 from tests.support.ports import free_port
 from tests.support.reports import FOLDER
-from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
 
 GUIDE, CLIENTS = "how-to/asyncio-service.md", "how-to/remote-clients.md"

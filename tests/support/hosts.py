@@ -18,7 +18,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import trio
 from attrs import frozen
 
-from examples import trio_driver
+from examples.drivers import trio_driver
 from memberlist import Address
 from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import Machine

@@ -6,7 +6,7 @@ import json
 import re
 from pathlib import Path
 
-FOLDER = Path(__file__).resolve().parents[2] / "examples" / "production"
+FOLDER = Path(__file__).resolve().parents[2] / "examples" / "runtime" / "production"
 
 
 def image_words() -> list[str]:

@@ -9,8 +9,8 @@ from datetime import datetime
 from itertools import pairwise
 
 from tests.manual import ROOT
+from tests.support.environment import ENVIRONMENT
 from tests.support.ports import free_port
-from tests.support.service import ENVIRONMENT
 
 FOLDER = ROOT / "examples" / "reports"
 DEPLOYMENT = "operations/deploy.md"

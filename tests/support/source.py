@@ -21,6 +21,7 @@ def modules(package: str) -> Iterator[tuple[str, str]]:
 
 def example_programs():
     """Return the examples that run as single scripts."""
-    folders = [ROOT / "examples" / name for name in ("", "packages", "runtime", "transports")]
+    names = "drivers", "frameworks", "packages", "runtime", "sharding", "transports"
+    folders = [ROOT / "examples" / name for name in names]
     paths = sorted(path for folder in folders for path in folder.glob("*.py"))
     return [path for path in paths if not path.name.startswith(("__", "test_", "over_"))]

@@ -1,5 +1,5 @@
 # One server of a replicated store. Build it in the folder of this repository:
-#   docker build --tag shoal --file examples/production/Dockerfile .
+#   docker build --tag shoal --file examples/runtime/production/Dockerfile .
 #   export SHOAL_KEY=$(openssl rand -base64 32)    # keep it: clients and restarts need the same key
 #   docker run --detach --env SHOAL_KEY --volume shoal:/data --publish 7946:7946 --publish 7946:7946/udp --publish 8300:8300 shoal
 FROM python:3.13-slim

@@ -5,8 +5,8 @@
 # services of this project to shoal://n1,n2,n3.
 x-server: &server
   build:
-    context: ../..
-    dockerfile: examples/production/Dockerfile
+    context: ../../..
+    dockerfile: examples/runtime/production/Dockerfile
   environment:
     SHOAL_KEY: ${SHOAL_KEY:?set SHOAL_KEY to the encryption key}
   command: ["--directory", "/data", "--quota", "64MiB", "--expect", "3", "--join", "n1", "--join", "n2", "--join", "n3"]

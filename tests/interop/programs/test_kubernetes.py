@@ -15,7 +15,7 @@ from tests.runtime.etcd.processes import Cluster
 
 pytestmark = pytest.mark.interop
 
-MANIFEST = Path(__file__).parents[3] / "examples" / "production" / "statefulset.yaml"
+MANIFEST = Path(__file__).parents[3] / "examples" / "runtime" / "production" / "statefulset.yaml"
 
 #: The node for its pods; nothing checks that the node exists.
 NODE = {

@@ -24,9 +24,9 @@ from tests.interop.programs.kubelet import Node
 from tests.interop.programs.kubernetes import SOURCE, Kubernetes
 from tests.interop.programs.running import find
 from tests.runtime.etcd.processes import Cluster
+from tests.support.environment import ENVIRONMENT
 from tests.support.guide_service import block
 from tests.support.reports import DEPLOYMENT, copy_folder, overlaps, reports
-from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]

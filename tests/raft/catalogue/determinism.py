@@ -8,9 +8,9 @@ import time
 from functools import partial
 
 import kvstore as kv
-from examples.counter import Tally
-from examples.raft_service import Values
-from examples.sharded_store import Range
+from examples.drivers.raft_service import Values
+from examples.packages.counter import Tally
+from examples.sharding.sharded_store import Range
 from raft.statemachine import for_extension
 from shoal.testing import check_determinism
 from shoal.testing.determinism.factors import CAUSES, PROCESS

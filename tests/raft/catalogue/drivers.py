@@ -1,4 +1,4 @@
-"""Drivers of a counter, tested for linearizability as in `examples/test_counter.py`."""
+"""Drivers of a counter, tested for linearizability as in `examples/packages/test_counter.py`."""
 
 from collections import deque
 

@@ -1,4 +1,4 @@
-"""Runs `examples/sharded_store.py` in real processes, and checks it for linearizability."""
+"""Runs `examples/sharding/sharded_store.py` in real processes, and checks its linearizability."""
 
 import random
 import socket

@@ -1,4 +1,4 @@
-"""`examples/toolkit.py` in real processes."""
+"""`examples/drivers/toolkit.py` in real processes."""
 
 import re
 import signal
@@ -15,7 +15,7 @@ from tests.support.ports import free_place
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-EXAMPLE = str(ROOT / "examples" / "toolkit.py")
+EXAMPLE = str(ROOT / "examples" / "drivers" / "toolkit.py")
 
 
 def test_the_note_and_the_lock_pass_to_the_next_leader(tmp_path):

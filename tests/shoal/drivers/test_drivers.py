@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from examples import trio_driver
+from examples.drivers import trio_driver
 from memberlist import (
     Address,
     CloseStream,

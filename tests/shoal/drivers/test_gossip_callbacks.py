@@ -14,7 +14,7 @@ import pytest
 import trio
 
 import kvstore as kv
-from examples import trio_driver
+from examples.drivers import trio_driver
 from memberlist import Config, Memberlist, SendDatagram
 from raft.statemachine import MemoryStorage
 from serfevents import UserEventReceived

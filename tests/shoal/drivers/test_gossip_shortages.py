@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from examples import trio_driver
+from examples.drivers import trio_driver
 from memberlist import CloseStream, Config, Memberlist, OpenStream, SendStream
 from shoal import SerfAgent
 from shoal.drivers import asyncio_driver, selectors_driver, shared, threads_driver

@@ -1,4 +1,4 @@
-"""`examples/fastapi_raft.py` under uvicorn, in real processes."""
+"""`examples/frameworks/fastapi_raft.py` under uvicorn, in real processes."""
 
 import asyncio
 import os
@@ -18,14 +18,14 @@ from websockets import ConnectionClosed
 from websockets.asyncio.server import serve
 from websockets.sync.client import connect
 
-from examples.fastapi_raft import Peers, make_app
+from examples.frameworks.fastapi_raft import Peers, make_app
 from memberlist import Keyring
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
-PROGRAM = ROOT / "examples/fastapi_raft.py"
+PROGRAM = ROOT / "examples/frameworks/fastapi_raft.py"
 KEY = b"k" * 32
 
 

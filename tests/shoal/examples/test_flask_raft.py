@@ -1,4 +1,4 @@
-"""`examples/flask_raft.py` under gunicorn, with the guide's configuration."""
+"""`examples/frameworks/flask_raft.py` under gunicorn, with the guide's configuration."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
-SOURCE = (ROOT / "examples/flask_raft.py").read_text()
+SOURCE = (ROOT / "examples/frameworks/flask_raft.py").read_text()
 RUNNING, _, LOCK, SCHEDULE, CONFIG = blocks("how-to/threaded-service.md", "python")
 
 # Files let a test keep a handler under its lock, and make a disk write fail.
@@ -63,7 +63,7 @@ def job(hold):
 # Two of three founders write once.
 COUNT = """
 import asyncio, sys
-from examples.flask_raft import serve
+from examples.flask_raft import serve  # its place in the earlier release
 
 async def main(folder, *servers):
     async with serve("a", f"{folder}/a", servers, "s") as store:
@@ -302,7 +302,8 @@ def test_drill_no_holds_overlap_through_stops_and_reloads(tmp_path):
 
 
 def serve(*arguments):
-    return import_module("examples.flask_raft").serve(*arguments)  # The default suite lacks Flask.
+    # The default suite lacks Flask.
+    return import_module("examples.frameworks.flask_raft").serve(*arguments)
 
 
 @pytest.mark.parametrize(("secret", "warns"), [("change-me", True), ("5f" * 32, False)])

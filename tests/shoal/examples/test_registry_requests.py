@@ -4,12 +4,12 @@ from functools import partial
 from random import Random
 
 import pytest
-import test_registry as example
 from attrs import evolve
 from registry import catalogue, client, member, messages, server
+from registry import test_registry as example
 from registry.agent import Agent
 from registry.messages import Deploy, Done, Error, Forward, Lookup, Register, decode, encode
-from test_registry import AGENTS, SERVERS
+from registry.test_registry import AGENTS, SERVERS
 
 import kvstore as kv
 from memberlist import Keyring, SendMessage

@@ -26,6 +26,7 @@ from raft.sessions import CommandFailed
 from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver
 from tests.manual import ROOT, page
+from tests.support.environment import ENVIRONMENT
 from tests.support.guide_service import CLIENTS, GUIDE, Service, block
 from tests.support.releases import unpack
 from tests.support.reports import (
@@ -38,7 +39,6 @@ from tests.support.reports import (
     reports,
     with_host_names,
 )
-from tests.support.service import ENVIRONMENT
 from tests.support.waiting import wait_until
 
 COMPOSE = yaml.safe_load((FOLDER / "compose.yaml").read_text())

@@ -1,4 +1,4 @@
-"""The lock of `examples/toolkit.py`, with its real loop on simulated hosts."""
+"""The lock of `examples/drivers/toolkit.py`, with its real loop on simulated hosts."""
 
 import pytest
 import toolkit

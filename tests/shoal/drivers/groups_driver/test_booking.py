@@ -1,11 +1,11 @@
-"""`examples/booking.py` under racing front ends, lost replies and restarts."""
+"""`examples/sharding/booking.py` under racing front ends, lost replies and restarts."""
 
 import asyncio
 from random import Random
 
 import pytest
 
-from examples import booking
+from examples.sharding import booking
 from raft.statemachine import Settings
 from shoal.drivers import GroupsDriver
 from tests.support.groups_drivers import Hosts

@@ -1,0 +1,1 @@
+"""Tests of the whole repository: its layout, API, manual and examples."""
