@@ -101,7 +101,7 @@ def test_servers_that_join_form_no_cluster_and_warn(tmp_path):
         for name in "abc":
             service.start(name, "--join")
 
-        wait_until(lambda: re.search("WARNING .*keeps trying", service.log("a")), timeout=60)
+        wait_until(lambda: "cannot take a job" in service.log("a"), timeout=60)
 
         assert "the leader is" not in "".join(map(service.log, "abc"))
         service.stop(*"abc")

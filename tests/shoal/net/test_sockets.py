@@ -77,4 +77,4 @@ def test_only_one_module_creates_tcp_sockets():
         name for name, text in sources.items() if "socket." in text and raw_tcp_sockets(text)
     }
 
-    assert creating == {"net/sockets.py"}
+    assert creating == {"base/net/sockets.py"}
