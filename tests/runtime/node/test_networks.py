@@ -60,8 +60,8 @@ def test_a_socket_for_ipv6_serves_ipv4_as_well(tmp_path: Path) -> None:
         ports = [free_address()[1] for _ in "12"]
         first, second = ({"bind": f"[::]:{at}", "advertise": f"127.0.0.1:{at}"} for at in ports)
         async with (
-            node("n1", tmp_path, **first) as one,
-            node("n2", None, **second, join=[where(one)]) as two,
+            node("n1", tmp_path, **first, plaintext=True) as one,
+            node("n2", None, **second, plaintext=True, join=[where(one)]) as two,
         ):
             events = two.events()
             await two.put("config", b"v1")

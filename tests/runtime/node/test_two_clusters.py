@@ -116,7 +116,7 @@ def test_a_recovered_copy_in_the_same_pool_does_not_affect_the_original(tmp_path
             start = stack.enter_async_context
             port = free_port()
             at = {"bind": f"0.0.0.0:{port}", "advertise": f"127.0.0.1:{port}"}
-            original = await start(node("n1", tmp_path, **at))
+            original = await start(node("n1", tmp_path, **at, plaintext=True))
             running = await start(client("node", where(original)))
             copy = await start(node("test", tmp_path, join=[where(original)]))
             await until(lambda: running.machine.foreign_servers and is_ready(copy))
