@@ -372,10 +372,8 @@ class Membership:
             self._returned(own)
             self._core.remember(Alive(own.member.name, own.member.address))
             self._changed(Change.JOIN, own.member)
-        elif own.status is LEAVING:
-            self._stays(own)
         else:
-            self._returned(own)
+            self._stays(own)
         self.announce()
 
     # --- push/pull ---------------------------------------------------------------------------

@@ -196,6 +196,7 @@ def test_none_is_the_anonymous_actor_for_watches_as_for_queries(guarded):
     assert seen_by(guarded, "db/password", actor=UNRESTRICTED) == (True, True)
     assert seen_by(guarded, "db/password", actor=str(UNRESTRICTED)) == (False, False)
     assert "actor=UNRESTRICTED" in repr(WatchSpec(key="a", actor=UNRESTRICTED))
+    assert "actor=OMITTED" in repr(WatchSpec(key="a"))
 
 
 def test_key_rules_do_not_open_hidden_keys_to_an_anonymous_watch():
