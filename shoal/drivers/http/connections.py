@@ -60,7 +60,8 @@ class Connections:
 
     async def shake_hands(self) -> None:
         """Begin the queued handshakes in order, and leave half of the loop's time to the rest."""
-        while await self._has_queued.wait():
+        while True:
+            await self._has_queued.wait()
             waiting, paused_at = len(self._queue), time.monotonic()
             for _ in range(2):  # The loop reads the end of each connection whose client has left.
                 await asyncio.sleep(0)

@@ -1,5 +1,7 @@
 """`RaftDriver.transfer` moves the leadership to a chosen voter."""
 
+import asyncio
+
 import pytest
 
 from raft.statemachine import FailureCode
@@ -19,6 +21,23 @@ async def test_any_server_transfers_the_leadership(cluster, discovered):
             assert servers[caller].leader == heir
             await servers[caller].submit(b"1")
             assert servers[heir].status().role == "leader"
+
+
+@virtual
+async def test_a_transfer_waits_while_the_disk_thread_has_the_state_machine(cluster):
+    async with Servers() as servers:
+        leader, heir, _ = await servers.form()
+        runner = servers[leader]._runner
+        runner._deferred = []
+
+        transfer = asyncio.create_task(servers[leader].transfer(heir))
+        await asyncio.sleep(0.001)
+        assert runner.machine.raft.status().transferee is None
+        runner._deferred = None
+        runner.wake()
+
+        await transfer
+        assert servers[leader].leader == heir
 
 
 @virtual

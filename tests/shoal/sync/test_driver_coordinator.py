@@ -75,6 +75,11 @@ def wait_for_the_stop(store):
     wait_until(lambda: store._original._backend.drain.is_stopping)
 
 
+def test_contenders_lists_a_holder(other):
+    with other.lock("it"):
+        assert len(other.contenders()["it"]) == 1
+
+
 def test_call_runs_async_and_plain_functions(server, other):
     other.call(server.submit, PUT)
     assert other.call(server.read, lambda it: it.store.get("k").value, stale=True) == b"v"
