@@ -67,9 +67,11 @@ def test_a_bystander_keeps_its_lock_and_floods_share_the_rest(monkeypatch, is_ol
             medium = await enter(flooding(two, 10_000, callers=200))
 
             assert await longest_write(cluster, bystander, 5) < 0.5
-            # Seeds give 1 to 1.7. Sharing by callers instead of bytes would give 2.5.
-            assert 0.7 < 5 * len(large) / len(medium) < 1.8
             assert 50_000 * len(large) + 10_000 * len(medium) > 4e6
+            # The flood that arrives first has a head start, so compare the shares after it.
+            large_before, medium_before = len(large), len(medium)
+            assert await longest_write(cluster, bystander, 5) < 0.5
+            assert 0.7 < 5 * (len(large) - large_before) / (len(medium) - medium_before) < 1.4
 
     with_servers(story)
 
