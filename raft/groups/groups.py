@@ -445,6 +445,10 @@ class Groups(NoShallowCopy, Generic[M]):
         generation never formed, the replicas that it has suspended resume. Repeating the call is
         harmless. A replica that a repeated `create` has started on an empty disk is deleted alone.
 
+        If several such replicas have formed a second group, the original refuses their drop,
+        because it knows the old disks. It knows no disk of a host that has been down since the
+        group's creation, so a drop that such a host passes on can delete or fence it.
+
         Args:
             group: The group's name.
             now: The current time.

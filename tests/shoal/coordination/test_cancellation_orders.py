@@ -238,7 +238,7 @@ def cases():
 
 
 def is_known(case, rule):
-    """These cases may become fewer, but not more. `docs/reference/locks.md` states them."""
+    """These cases may become fewer, but not more. The docstring of `Lock` states them."""
     if rule == "cut" and case.first == "inner":
         # These pass a cancellation on in a later turn, when the cleanup has begun.
         is_late = case.link is in_wait_for and sys.version_info < (3, 12)
