@@ -500,9 +500,9 @@ def test_a_call_at_the_leader_may_move_to_the_node_that_fails(s):
     ids=["client", "upgrade"],
 )
 def test_an_example_of_the_guide_passes_and_finds_its_bug(place, correct, wrong, monkeypatch):
-    readme = (ROOT / "raft/README.md").read_text(encoding="utf-8")
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
     monkeypatch.setitem(sys.modules, "total", total := type(sys)("total"))
-    exec(re.search(r"(?ms)^(class Total.*?)^```", readme)[1], vars(total))
+    exec(re.search(r"(?ms)^(class Total.*?)^if __name__", readme)[1], vars(total))
     guide = (ROOT / "docs/how-to/simulators.md").read_text(encoding="utf-8")
     example = re.findall(r"(?ms)^```python\n(.*?)^```", guide)[place]
 

@@ -29,6 +29,10 @@ _, *PARTS = re.split(r"(?m)^##+ (.*)\n", (FOLDER / "README.md").read_text(encodi
 SECTIONS = dict(zip(PARTS[::2], PARTS[1::2], strict=True))
 #: A block without prompts, and the block with its output, if any.
 SCRIPT = re.compile(r"(?ms)^```python\n(?!>>>)(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
+#: The class of `total.py`, without that file's demonstration.
+TOTAL = re.search(
+    r"(?ms)^(class Total.*?)^if __name__", (FOLDER.parent / "README.md").read_text(encoding="utf-8")
+)[1]
 
 
 def run(script):
@@ -40,7 +44,7 @@ def run(script):
 @pytest.mark.slow
 @pytest.mark.parametrize("title", [title for title in SECTIONS if "```python" in SECTIONS[title]])
 def test_the_examples_of_a_section_run_on_their_own(title, tmp_path, monkeypatch, capsys):
-    (tmp_path / "total.py").write_text(SCRIPT.search(PAGE)[1], encoding="utf-8")
+    (tmp_path / "total.py").write_text(TOTAL, encoding="utf-8")
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("KEY", "5a" * 32)
@@ -85,7 +89,7 @@ def test_no_bytes_make_the_application_with_fields_raise():
 def deploy_the_new_field(old="", new=""):
     """Upgrade three servers, with commands and snapshots before and after the activation."""
     script = SCRIPT.search(SECTIONS["Example: a new field"])[1]
-    classes = SCRIPT.search(PAGE)[1] + re.search(r"(?ms)^class .*?\n\n\n", script)[0]
+    classes = TOTAL + re.search(r"(?ms)^class .*?\n\n\n", script)[0]
     names, servers = run(classes.replace(old, new)), ["n1", "n2", "n3"]
 
     def make(birth):
