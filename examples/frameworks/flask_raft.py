@@ -139,7 +139,11 @@ def put(key: str) -> Response:
 @app.post("/append/<key>")
 def append(key: str) -> Response:
     suffix = request.get_data()
-    with limited(), store.lock(f"locks/{key}", timeout=TIMEOUT) as hold:
+    with (
+        limited(),
+        shoal.sync.timeout(30),  # for the wait, the work and the write
+        store.lock(f"locks/{key}", timeout=TIMEOUT) as hold,
+    ):
         value = (read(f"keys/{key}") or b"") + suffix
         time.sleep(0.1)  # the work
         write = shoal.txn.put(f"keys/{key}", value)
@@ -150,7 +154,9 @@ def append(key: str) -> Response:
 
 @app.get("/ready")
 def ready() -> Response:
-    return text(reason := store.call(server.why_not_ready), 503 if reason else 200)
+    with shoal.sync.timeout(TIMEOUT):
+        reason = store.call(server.why_not_ready)
+    return text(reason, 503 if reason else 200)
 
 
 @app.errorhandler(RequestError)

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import AsyncExitStack, ExitStack, suppress
+from contextvars import copy_context
 from importlib import import_module
 from itertools import count, islice
 from textwrap import indent
@@ -16,6 +17,7 @@ from threading import Event
 import httpx
 import pytest
 
+import shoal.sync
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_place
 from tests.support.releases import unpack
@@ -314,6 +316,23 @@ def test_a_short_secret_works_with_a_warning(tmp_path, caplog, secret, warns):
 
     assert asyncio.run(main()) == 1
     assert ("openssl rand -hex 32" in caplog.text) == warns
+
+
+def test_no_route_inherits_the_deadline_of_a_failed_request(tmp_path, monkeypatch):
+    example = import_module("examples.frameworks.flask_raft")
+    client = example.app.test_client()
+    with suppress(LookupError), shoal.sync.timeout(0):
+        inherited = copy_context()  # as uvicorn's transport keeps it
+        raise LookupError
+
+    service = serve("a", str(tmp_path), ["a=127.0.0.1:0"], "5f" * 32)
+    with shoal.sync.DriverCoordinator(service) as store:
+        monkeypatch.setattr(example, "store", store, raising=False)
+        store.call(example.server.ready)
+        for route in "PUT /keys/k", "POST /append/k", "GET /keys/k", "GET /ready":
+            method, path = route.split()
+
+            assert inherited.run(client.open, path, method=method).status_code == 200, route
 
 
 def test_a_founder_that_starts_late_joins_the_data_of_release_1_6(tmp_path):
