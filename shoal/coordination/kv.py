@@ -104,6 +104,9 @@ class KeyValueAPI:
             prefix: The prefix.
             everything: Delete every key except hidden keys (see `kvstore.keys`). Pass this argument
                 instead of `prefix`.
+
+        Raises:
+            ValueError: `prefix` is empty.
         """
         check_deletion(prefix, everything=everything)
         return expect(await self._backend.write(DeleteRange(prefix or "")), DeleteOk).count

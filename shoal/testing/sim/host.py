@@ -171,7 +171,7 @@ class Host:
         self.world = world
         self.name = name
         self.number = number
-        # A loopback address, so that nodes do not warn of unencrypted traffic.
+        # A loopback address, so that a member needs no key.
         self.address = f"127.0.1.{number}"
         self.disk: Files
         self.is_off = self.is_retired = False

@@ -1,4 +1,4 @@
-"""A host of ledgers over UDP, which runs on any release since 1.2.0, for `test_upgrade`.
+"""A host of ledgers over UDP, which also runs on the last release, for `test_upgrade`.
 
 python ledger_host.py NAME NAME=PORT...
 
