@@ -12,6 +12,7 @@ import memberlist
 import raft
 import serfevents
 from shoal import Node
+from tests.support.ports import free_place
 
 #: Seconds after which a test is stuck; only failures use them up.
 TIMEOUT = 60.0
@@ -36,7 +37,7 @@ def play(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
 
 def node(name: str, path: Path | None = None, **options: Any) -> Node:
     usual: dict[str, Any] = {
-        "bind": "127.0.0.1:0",
+        "bind": free_place(),  # Any connection could take an ephemeral port before a restart.
         "profile": QUICK,
         "limits": LIMITS,
         "consensus": CONSENSUS,

@@ -7,6 +7,7 @@ import pytest
 
 import memberlist
 import shoal
+from tests.support.ports import free_place
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -19,7 +20,8 @@ def test_members_see_changes_deletions_and_restarts():
     async def main():
         async with asyncio.timeout(WAIT), shoal.Member("a", key=KEY, **LOCAL) as a:
             events, plain = a.state_events(), a.events()
-            async with shoal.Member("b", key=KEY, join=[a.address], **LOCAL) as b:
+            usual = {"bind": free_place(), "key": KEY, "join": [a.address], "profile": "local"}
+            async with shoal.Member("b", **usual) as b:
                 await b.set_state("large", bytes(100_000))
                 await b.set_state("small", b"1")
                 seen = await a.states.wait_for(lambda states: "small" in states.get("b", ()))
@@ -28,11 +30,10 @@ def test_members_see_changes_deletions_and_restarts():
                 assert await a.states.changed(after=revision) > revision
                 assert dict(a.states) == {"b": {"small": b"1"}}
                 assert seen["b"]["large"] == bytes(100_000)
-                address = "{}:{}".format(*b.address)
                 await b.close()
 
             # The new process never uses its state.
-            async with shoal.Member("b", bind=address, key=KEY, join=[a.address], profile="local"):
+            async with shoal.Member("b", **usual):
                 await a.states.wait_for(lambda states: not states)
         assert memberlist.MemberRestarted("b") in [event async for event in events]
         assert {type(event) async for event in plain} == {shoal.MembersChanged}

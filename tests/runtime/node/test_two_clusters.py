@@ -16,7 +16,7 @@ from shoal.runtime.node.cluster.affinity import Affinity
 from shoal.runtime.node.revisions import MARGIN
 from tests.support.admin import _no_signal_handlers, cluster, is_ready, store  # noqa: F401
 from tests.support.nodes import node, play, where
-from tests.support.ports import free_port
+from tests.support.ports import free_place, free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -141,8 +141,8 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
-            old = await start(node("n1", tmp_path))
-            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            at, port = free_place(), free_port()
+            old = await start(node("n1", tmp_path, bind=at, store_port=port))
             app = await start_client(stack, old, kind)
             queue, taken, finish = app.queue("jobs", ttl=600), asyncio.Event(), asyncio.Event()
 
@@ -175,8 +175,8 @@ def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, start_
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
-            old = await start(node("n1", tmp_path))
-            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            at, port = free_place(), free_port()
+            old = await start(node("n1", tmp_path, bind=at, store_port=port))
             app = await start_client(stack, old, kind)
             await (held := app.lock("held", ttl=4)).acquire()
             async with app.lock("released", ttl=4):
@@ -204,8 +204,8 @@ def test_a_client_does_not_use_a_new_cluster_at_its_address(tmp_path, start_clie
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
-            old = await start(node("n1", tmp_path))
-            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            at, port = free_place(), free_port()
+            old = await start(node("n1", tmp_path, bind=at, store_port=port))
             app = await start_client(stack, old, "connect", timeout=1)
             await app.put("first", b"")
             await old.close()
