@@ -25,6 +25,11 @@ KEY = "open-loop-load"
 CAPACITY = 20
 #: The servers sleep only while this file exists, so that a later restart replays the log quickly.
 LOADED = "loaded"
+#: While this file exists, they also sleep for the other clients' commands. It exists until a stall
+#: ends, because a server admits commands by the cost of the latest ones. After a cheap one, every
+#: attempt of the stall would enter the log; `stall_after_cheap_commands` in
+#: tests/benchmarks/bench_overload.py measures that case.
+EQUAL = "equal-costs"
 #: A caller waits this many seconds for each of this many attempts.
 PATIENCE, ATTEMPTS = 2.0, 3
 #: The least goodput under overload, as a fraction of the capacity.
@@ -88,7 +93,7 @@ def limit_capacity(folder: Path) -> None:
     apply = kv.Replica.apply
 
     def slow_apply(self: Any, index: int, command: bytes, now: float) -> bytes:
-        if KEY.encode() in command and (folder / LOADED).exists():
+        if (folder / EQUAL).exists() or (KEY.encode() in command and (folder / LOADED).exists()):
             time.sleep(1 / CAPACITY)
         return apply(self, index, command, now)
 
@@ -117,6 +122,8 @@ async def offer(folder: Path, fault: Phase, urls: Sequence[str], rng: Random) ->
         calls, at = [], time.monotonic()
         origin = at + BEFORE.seconds
         (folder / LOADED).touch()
+        if fault.is_stalled:
+            (folder / EQUAL).touch()
         for phase in BEFORE, fault, AFTER:
             if phase.is_stalled:
                 (folder / STALLED).touch()
@@ -125,7 +132,9 @@ async def offer(folder: Path, fault: Phase, urls: Sequence[str], rng: Random) ->
                 await asyncio.sleep(at - time.monotonic())
                 calls.append(asyncio.create_task(call(rng.choices(urls, k=ATTEMPTS))))
             at = end
-            (folder / STALLED).unlink(missing_ok=True)
+            if phase.is_stalled:
+                (folder / STALLED).unlink()
+                (folder / EQUAL).unlink()
         results = await asyncio.gather(*calls)
     (folder / LOADED).unlink()
     return results
