@@ -1,1 +1,1 @@
-"""Benchmarks that are run manually. No test depends on their timings."""
+"""Benchmarks. `python -m tests.benchmarks` prints the tables of the manual's performance pages."""

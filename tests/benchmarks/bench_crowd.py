@@ -1,22 +1,18 @@
-"""A crowd of clients through a fault, in virtual time: `python -m tests.benchmarks.bench_crowd`.
+"""A crowd of clients through a fault, in virtual time.
 
 Three `RaftDriver`s each have an event loop and a clock of their own. They never compact the crowd's
 log, a sync takes 1 ms, and `apply` no time. As with an HTTP server, a message between them waits
 for the turns of both loops. Each `RaftClient` writes every 5 s, and at once after a failure. A call
-blocks its server's loop, even if it was cancelled. That time follows from `--load`, a share of the
+blocks its server's loop, even if it was cancelled. That time follows from `load`, a share of the
 capacity of the servers that survive the fault, so few clients with slow calls can stand for many
-with quick ones. A balancer picks a running server at random, and excludes a frozen one after 3 s.
+with quick ones. A balancer picks a running server at random.
 
-Times count from the end of the fault, or from its start if it is permanent.
+Times count from the end of the fault.
 
     recovery      seconds until the writes of every second reach 90 % of the usual number, for 15 s
     longest wait  the most seconds that a client needed for one write, including the fault
-
-With `--lone`, the servers are idle. The cells then have the mean and the maximum of the seconds to
-the first result, for a client that writes every 0.1 s, and for 20 that write every 5 s.
 """
 
-import argparse
 import asyncio
 import gc
 import logging
@@ -28,7 +24,6 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from random import Random
-from statistics import fmean
 
 from raft.sessions import SESSIONS_MAX, CommandFailed
 from raft.statemachine import MemoryStorage, Settings
@@ -46,11 +41,7 @@ STEADY, LIMIT = 15, 45
 
 #: By name, the description and the number of servers that survive.
 FAULTS = {
-    "crash": ("The leader crashes.", 2),
-    "freeze": ("The leader freezes.", 2),
     "pause": ("The leader pauses for 3 s while a follower is down.", 2),
-    "busy": ("One follower is eight times slower for 4 s, and the other then crashes.", 2),
-    "isolation": ("A follower is cut off from the others.", 2),
     "partition": ("All servers are cut off from each other for 10 s.", 3),
     "restart": ("All servers are down for 5 s.", 3),
     "silence": ("All calls are lost for 5 s.", 3),
@@ -115,7 +106,7 @@ class Service:
         self.rng, self.outside = Random(seed), Core(0.0)
         self.cores, self.servers, self.ledgers, self.kept = {}, {}, {}, []
         self.disks = {name: MemoryStorage() for name in NAMES}
-        self.cut_off, self.excluded, self.slow, self.is_silent = set(), set(), None, False
+        self.cut_off, self.is_silent = set(), False
         self.cost = 0.0  # of a call
         limits = {"sessions_max": clients} if clients > SESSIONS_MAX else {}
         self.settings = Settings(snapshot_entries=1 << 30, snapshot_bytes=1 << 40, **limits)
@@ -172,12 +163,12 @@ class Service:
 
     async def call(self, name, data):
         async def handle():
-            spend(self.cost * (8 if name == self.slow else 1))
+            spend(self.cost)
             reply = await server.execute(data)
             self.outside.call_at(now() + DELAY, lambda: future.done() or future.set_result(reply))
 
         if name == "balancer":
-            name = self.rng.choice(sorted(self.servers.keys() - self.excluded) or NAMES)
+            name = self.rng.choice(sorted(self.servers) or NAMES)
         if (server := self.servers.get(name)) is None:
             await sleep(2 * DELAY)
             raise ConnectionRefusedError
@@ -186,24 +177,12 @@ class Service:
             core.call_at(now() + DELAY, lambda: core.create_task(handle()))
         return await future
 
-    async def strike(self, fault, leader, follower, other):
+    async def strike(self, fault, leader):
         """Cause a fault, and return at its end."""
         match fault:
-            case "crash":
-                self.crash(leader)
-            case "freeze":
-                self.pause(leader, 1e6)
-                self.outside.call_later(3, self.excluded.add, leader)
             case "pause":
                 self.pause(leader, 3)
                 await sleep(3)
-            case "busy":
-                self.slow = other
-                await sleep(4)
-                self.slow = None
-                self.crash(follower)
-            case "isolation":
-                self.cut_off.add(follower)
             case "partition":
                 self.cut_off.update(NAMES)
                 await sleep(10)
@@ -259,7 +238,7 @@ async def crowd(service, fault, route, clients, load, period):
     service.cost = load * FAULTS[fault][1] * period / clients
     await sleep(1.5)
     assert len({number for number, _, _ in callers.writes}) == clients
-    await service.strike(fault, *roles)
+    await service.strike(fault, roles[0])
     recovery = 0
     for second in range(1, LIMIT + STEADY + 1):
         before = len(callers.writes)
@@ -275,68 +254,23 @@ async def crowd(service, fault, route, clients, load, period):
     return inf if recovery > LIMIT else recovery, max(waits)
 
 
-async def lone(service, fault, route):
-    """Return each client's seconds to its first result after the fault, the busy one's first."""
-    roles = await service.start()
-    if fault == "pause":
-        service.crash(roles[1])
-    callers, service.cost = Crowd(service, [0.1] + [5] * 20, route), 0.0003
-    await sleep(10 + service.rng.random())
-    struck = now()
-    await service.strike(fault, *roles)
-    ended, first = now(), {}
-    await sleep(STEADY)
-    callers.check()
-    for number, start, end in callers.writes:
-        if end > ended + 4 * DELAY * (start < struck):  # not a reply that was on its way
-            first.setdefault(number, end - max(start, ended))
-    return [first.get(number, inf) for number in range(21)]
+def run(fault, clients, seed):
+    service = Service(seed, clients)
+    return service.run(crowd(service, fault, "listed", clients, 0.3, 5.0))
 
 
-def run(fault, seed, route="listed", clients=10_000, load=0.3, period=5.0):
-    service = Service(seed, clients if load else 0)
-    if not load:
-        return service.run(lone(service, fault, route))
-    return service.run(crowd(service, fault, route, clients, load, period))
-
-
-def measure(*arguments, **options):
+def measure(*arguments):
     """Call `run` in a child process, which starts from the same state every time."""
     with multiprocessing.get_context("fork").Pool(1) as pool:
-        return pool.apply(run, arguments, options)
+        return pool.apply(run, arguments)
 
 
-def crowd_cells(runs):
-    recoveries, waits = zip(*runs, strict=True)
-    yield ", ".join("never" if each == inf else f"{each}" for each in recoveries)
-    yield ", ".join(f"{each:.0f}" for each in waits)
-
-
-def lone_cells(runs):
-    for times in [run[0] for run in runs], [each for run in runs for each in run[1:]]:
-        yield f"{fmean(times):.2f} ({max(times):.2f})"
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("faults", nargs="*", default=list(FAULTS), help=" ".join(FAULTS))
-    parser.add_argument("--clients", type=int, default=10_000)
-    parser.add_argument("--load", type=float, default=0.3)
-    parser.add_argument("--lone", action="store_const", const=0, dest="load")
-    parser.add_argument("--period", type=float, default=5.0, help="seconds between two writes")
-    parser.add_argument("--route", choices=["listed", "balancer"], default="listed")
-    parser.add_argument("--seeds", nargs="+", type=int, default=[1])
-    options = vars(parser.parse_args())
-    faults, seeds = options.pop("faults"), options.pop("seeds")
-    if unknown := set(faults) - set(FAULTS):
-        parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
-    titles = "Recovery, s | Longest wait, s" if options["load"] else "Busy client | Quiet clients"
-    print(f"| Fault | {titles} |\n|---|--:|--:|")
-    for fault in faults:
-        runs = [measure(fault, seed, **options) for seed in seeds]
-        cells = (crowd_cells if options["load"] else lone_cells)(runs)
-        print(f"| {FAULTS[fault][0]} | {' | '.join(cells)} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+def table(is_quick):
+    yield "Fault", "Clients", "Recovery, seconds", "Longest wait, seconds"
+    rows = ("pause", 10_000, [11]), ("restart", 10_000, [11]), ("silence", 300, [21, 22])
+    for fault, size, seeds in rows:
+        clients = 50 if is_quick else size
+        runs = [measure(fault, clients, seed) for seed in seeds]
+        recovery, wait = map(max, zip(*runs, strict=True))
+        seconds = f"over {LIMIT}" if recovery == inf else str(recovery)
+        yield FAULTS[fault][0], f"{clients:,}", seconds, f"{wait:.0f}"

@@ -1,16 +1,13 @@
 """The memory and disk that a server of `examples/reports` needs for a full store.
 
-    python -m tests.benchmarks.bench_full_store [--sizes 100000 1000 100 20]
-
 A size counts the bytes of a key and its value. A client writes new keys to three servers until the
 quota refuses them. The leader then makes a backup. A follower is replaced by an empty server, and
 another is killed and restarted. All three then start from the backup, and must have every key.
 
-A cell has the highest peak of resident memory that any server has reached in that step or an
-earlier one. The disk is the largest directory, which is checked ten times a second. It needs Linux.
+The memory is the highest peak of any server. The disk is the largest directory, which is checked
+ten times a second.
 """
 
-import argparse
 import asyncio
 import re
 import runpy
@@ -18,7 +15,7 @@ import shutil
 import tempfile
 import threading
 from contextlib import chdir, suppress
-from itertools import accumulate, count
+from itertools import count
 from pathlib import Path
 
 import kvstore as kv
@@ -70,7 +67,7 @@ def watch_disks(sizes, stopping):
 
 
 def steps(service, size):
-    """Yield the number of keys, and then the peak of each step in MiB."""
+    """Yield the number of keys, and then the peak after each step in MiB."""
 
     def restart(names, *options, is_lost=False):
         for name in names:
@@ -103,25 +100,20 @@ def steps(service, size):
     yield peak(service)
 
 
-def main():
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--sizes", type=int, nargs="+", default=[100_000, 1000, 100, 20])
-    print("| Size | Keys | Filled, MiB | Backup | Replacement and restart | Restore | Disk, MiB |")
-    for size in parser.parse_args().sizes:
+def table(is_quick):
+    memory = "Memory when full, MiB", "Memory in all steps, MiB"
+    yield "Bytes in a key and its value", "Keys", *memory, "Disk, MiB"
+    for size in [1000] if is_quick else [100_000, 100, 20]:
         with (
             tempfile.TemporaryDirectory() as folder,
             chdir(folder),
             Service(Path(folder), extended=True) as service,
         ):
+            if is_quick:
+                program = Path("server.py")
+                program.write_text(program.read_text().replace("quota=64 << 20", "quota=1 << 20"))
             disks, stopping = [], threading.Event()
             service.callback(stopping.set)
             threading.Thread(target=watch_disks, args=[disks, stopping]).start()
             keys, *peaks = steps(service, size)
-        cells = [size, keys, *accumulate(peaks, max), max(disks) >> 20]
-        print("|", " | ".join(f"{cell:,}" for cell in cells), "|", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+        yield (f"{cell:,}" for cell in (size, keys, peaks[0], max(peaks), max(disks) >> 20))

@@ -1,34 +1,24 @@
-"""Measure how CPU time and memory grow when a workload grows from n / 10 to n items.
+"""Measure how the store's CPU time and memory grow when a job grows from n / 10 to n items.
 
-`python -m tests.benchmarks.bench_growth` prints the manual's table. Pass words from row names to
-select rows. Each measurement runs in a separate process and calls the store, state machine or queue
-directly, without sockets. The last column is far above 10 if the time per item grows with the
-number of items.
+Each measurement runs in a separate process and calls the store directly, without sockets. The last
+column is far above 10 if the time per item grows with the number of items.
 """
 
 from __future__ import annotations
 
-import argparse
 import gc
-import json
-import subprocess
-import sys
+import multiprocessing
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from random import Random
 
 from kvstore.acl.access import AclMode
 from kvstore.acl.rules import Level, Policy, Rule, Token
 from kvstore.commands import (
     Configure,
-    Count,
     DeleteRange,
     Get,
-    Lock,
     Put,
-    Range,
-    SessionClose,
     SessionOpen,
     SessionRenew,
     SetPolicy,
@@ -37,23 +27,15 @@ from kvstore.commands import (
 )
 from kvstore.config import Config as StoreConfig
 from kvstore.durations import Milliseconds
-from kvstore.results import GetOk, RangeOk
+from kvstore.results import GetOk
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
-from kvstore.watches.values import UNRESTRICTED, WaitDone, WatchBatch, WatchSpec
+from kvstore.watches.values import UNRESTRICTED, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
-from memberlist import Config, Memberlist, Node
-from memberlist.wire.codec import encode_alive
-from memberlist.wire.streams import encode_push_pull
-from tests.benchmarks import growth_of_consul
+from tests.benchmarks.tables import rounded
 
 #: The function to measure. Its input is prepared beforehand, and it is called once.
 Job = Callable[[], object]
-
-PEER = ("10.0.0.1", 7946)
-
-
-# --- the store
 
 
 def filled(count: int) -> Store:
@@ -68,18 +50,6 @@ def keys_written(count: int) -> Job:
     return lambda: filled(count)
 
 
-def keys_read(count: int) -> Job:
-    """Read each key individually, then read all keys by their common prefix."""
-    store = filled(count)
-
-    def work() -> None:
-        for number in range(count):
-            store.get(f"app/{number // 100}/{number}")
-        assert len(store.range("app/").records) == count
-
-    return work
-
-
 def snapshot(count: int) -> Job:
     """Write a snapshot and restore a store from the snapshot."""
     store = filled(count)
@@ -91,22 +61,6 @@ def snapshot(count: int) -> Job:
         restored = reader.finish()
         assert restored.count("") == count
         return restored
-
-    return work
-
-
-def watches(count: int) -> Job:
-    """Watch `count` keys, and change each key once."""
-    store = Store()
-    hub = Watches(store)
-
-    def work() -> Watches:
-        ids = [hub.watch(WatchSpec(key=f"key{number}"), 0.0) for number in range(count)]
-        for number in range(count):
-            hub.publish(store.apply(Put(f"key{number}", b"x")))
-            assert hub.ready() == (ids[number],)
-            assert hub.poll(ids[number]) is not None
-        return hub
 
     return work
 
@@ -172,40 +126,6 @@ def tokens(count: int) -> Job:
     return work
 
 
-def filtered_pages(count: int) -> Job:
-    """List `count` keys in pages of 100, with a token that may not read one directory."""
-    store = filled(count)
-    rules = Rule("key", "", Level.READ, prefix=True), Rule("key", "app/5/", Level.DENY, prefix=True)
-    store.apply(SetToken(Token("mirror", rules=rules)))
-    guard(store)
-
-    def work() -> None:
-        listed, after = 0, None
-        while after or not listed:
-            page = store.query(Range("app/", limit=100, after=after), actor="mirror")
-            assert isinstance(page, RangeOk)
-            listed, after = listed + len(page.records), page.next
-        assert listed == count - 100
-
-    return work
-
-
-def blocked_queries(count: int) -> Job:
-    """Start one blocking query for each of `count` keys, then write each key."""
-    store = Store()
-    hub = Watches(store)
-
-    def work() -> Watches:
-        ids = [hub.wait(Get(f"key{number}"), 0, 0.0, timeout=300.0) for number in range(count)]
-        for number in range(count):
-            hub.publish(store.apply(Put(f"key{number}", b"x")))
-            assert hub.ready() == (ids[number],)
-            assert isinstance(hub.poll(ids[number]), WaitDone)
-        return hub
-
-    return work
-
-
 def sessions(count: int) -> Job:
     """Open sessions that own one key each, renew the sessions, and let them expire."""
 
@@ -223,84 +143,14 @@ def sessions(count: int) -> Job:
     return work
 
 
-def keys_of_a_session(count: int) -> Job:
-    """Lock `count` keys with one session, then close the session."""
-
-    def work() -> Store:
-        store = Store(StoreConfig(session_keys_max=count))
-        store.apply(SessionOpen("s"))
-        for number in range(count):
-            assert store.apply(Lock(f"key{number}", "s")).result
-        assert len(store.apply(SessionClose("s")).changes) == count
-        return store
-
-    return work
-
-
-def queries_for_a_prefix(count: int) -> Job:
-    """Start `count` blocking queries on one prefix, and complete all of them with one write."""
-    store = Store()
-    hub = Watches(store)
-
-    def work() -> Watches:
-        ids = [hub.wait(Count("app/"), 0, 0.0, timeout=300.0) for _ in range(count)]
-        hub.publish(store.apply(Put("app/a", b"x")))
-        assert hub.ready() == tuple(ids)
-        assert all(isinstance(hub.poll(id_), WaitDone) for id_ in ids)
-        return hub
-
-    return work
-
-
-def deleted_tree(count: int) -> Job:
-    """Delete all keys under a prefix with one command."""
-    store = filled(count)
-    return lambda: store.apply(DeleteRange("app/"))
-
-
-# --- members
-
-
-def members(count: int) -> Job:
-    """Merge `count` members from one push/pull, then receive a newer alive message for each."""
-
-    def record(number: int, incarnation: int) -> Node:
-        address = (f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}", 7946)
-        return Node(f"n{number}", address, b"", bytes((1, 5, 2, 0, 0, 0)), incarnation)
-
-    state = encode_push_pull(False, [record(number, 1) for number in range(count)], b"")
-    news = [encode_alive(record(number, 2)) for number in range(count)]
-
-    def work() -> Memberlist:
-        machine = Memberlist("me", ("10.99.0.1", 7946), Config.lan(), rng=Random(1), now=0.0)
-        machine.stream_received(machine.stream_accepted(PEER, 0.0), state, 0.0)
-        for second, packet in enumerate(news):
-            machine.receive_datagram(packet, PEER, second / 1000)
-            while machine.poll() is not None:
-                pass
-        assert len(machine.members) == count + 1
-        return machine
-
-    return work
-
-
-#: Row name -> the function that prepares the job, and the smaller size.
+#: Row name -> the function that prepares the job, and n.
 ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
-    "write n keys": (keys_written, 100_000),
-    "read n keys, singly and as one range": (keys_read, 100_000),
-    "write and restore a snapshot of n keys": (snapshot, 100_000),
-    "watch n keys, and change each key once": (watches, 10_000),
-    "deliver a deletion of 1,000 keys to n watches": (watchers_of_a_deletion, 1000),
-    "resume n watches that missed n changes": (resumed_watches, 10_000),
-    "read twice with each of n tokens": (tokens, 10_000),
-    "list n keys in pages, with a token's deny rule": (filtered_pages, 10_000),
-    "start and complete n blocking queries": (blocked_queries, 10_000),
-    "run n blocking queries on one prefix": (queries_for_a_prefix, 10_000),
-    "delete n keys with one command": (deleted_tree, 10_000),
-    "open and expire n sessions, each with a key": (sessions, 10_000),
-    "lock n keys with one session": (keys_of_a_session, 10_000),
-    **growth_of_consul.ROWS,
-    "add n gossip members, and change each member": (members, 1000),
+    "write *n* keys, with values of 64 bytes": (keys_written, 1_000_000),
+    "write and restore a snapshot of *n* keys": (snapshot, 1_000_000),
+    "open and expire *n* sessions, each with a key": (sessions, 100_000),
+    "deliver a deletion of 1,000 keys to *n* watches of a prefix": (watchers_of_a_deletion, 10_000),
+    "resume *n* watches that missed *n* changes": (resumed_watches, 100_000),
+    "read twice with each of *n* tokens": (tokens, 100_000),
 }
 
 
@@ -323,37 +173,14 @@ def measure(name: str, count: int) -> tuple[float, float]:
     return spent, taken
 
 
-def measured(name: str, count: int, repeats: int) -> tuple[float, float]:
-    """Return the minimum time and minimum memory of `repeats` runs in separate processes."""
-    words = [sys.executable, "-m", __spec__.name, "--one", name, str(count)]
-    found = [json.loads(subprocess.check_output(words)) for _ in range(repeats)]
-    return min(each[0] for each in found), min(each[1] for each in found)
+def measured(name: str, count: int) -> tuple[float, float]:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(measure, (name, count))
 
 
-def rows(chosen: list[str], repeats: int) -> Iterator[str]:
-    """Yield the table, line by line."""
-    yield "| job | n | s | MiB | time ratio |"
-    yield "|---|---|---|---|---|"
-    for name, (_, count) in ROWS.items():
-        if chosen and not any(word in name for word in chosen):
-            continue
-        small, large = (measured(name, size, repeats) for size in (count, 10 * count))
-        figures = f"{large[0]:.2f} | {large[1]:.0f}"
-        yield f"| {name} | {10 * count:,} | {figures} | {large[0] / small[0]:.0f} |"
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("rows", nargs="*", help="words of the rows to measure (default: all)")
-    parser.add_argument("--repeats", type=int, default=1)
-    parser.add_argument("--one", nargs=2, metavar=("ROW", "N"), help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.one:
-        print(json.dumps(measure(options.one[0], int(options.one[1]))))
-        return
-    for line in rows(options.rows, options.repeats):
-        print(line, flush=True)
-
-
-if __name__ == "__main__":
-    main()
+def table(is_quick: bool) -> Iterator[tuple[str, ...]]:
+    yield "Job", "*n*", "Seconds", "MiB", "Time ratio"
+    for name, (_, size) in ROWS.items():
+        count = size // 1000 if is_quick else size
+        (small, _), (seconds, memory) = measured(name, count // 10), measured(name, count)
+        yield name, f"{count:,}", rounded(seconds), f"{memory:.0f}", f"{seconds / small:.0f}"

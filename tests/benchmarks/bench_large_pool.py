@@ -1,46 +1,34 @@
 """What one agent costs in a pool of thousands, whose other members are a model. It needs Linux.
 
-    python -m tests.benchmarks.bench_large_pool --rounds 3
-    python -m tests.benchmarks.bench_large_pool --members 10000 --agents 1.4.0 checkout
-    python -m tests.benchmarks.bench_large_pool --ring
-
-The agent is `shoal agent` of this checkout, of a release or of a commit, or Debian's `serf agent`.
-It has default settings, a key and a snapshot, and is controlled through Serf's RPC.
+The agent is `shoal agent` or `serf agent`. It has default settings, a key and a snapshot, and is
+controlled through Serf's RPC.
 
 The other members share one loopback port. They have a Consul client's tags, and compress as
 HashiCorp's agents do. They answer every ping, and send each change once, which is the best case.
 They send 150 gossip packets a second, ten times the usual rate, to shorten the run. Their responses
 to a query follow the curve of an epidemic in which each member infects 15 others a second.
 
-A CPU time covers an action and the work that follows it, until the agent is nearly idle. That of
-the restart includes the start of the process. Shoal exchanges its state again a second or two after
-a join, so the times of the join and of the restart include the next 5 s.
+A CPU time covers an action and the work that follows it, until the agent is nearly idle. Shoal
+exchanges its state again a second or two after a join, so that time includes the next 5 s.
 
 The model pings the agent ten times a second. A pause is the longest wait for an ack, which can be
 0.1 s less than the longest step. Pauses and lost responses depend on the machine's load, so run
-nothing else. The table has the medians of the rounds, in each of which the agents take turns.
-
-`--ring` measures only the first look-up in `Member.ring`, in this process.
+nothing else.
 """
 
-import argparse
 import asyncio
 import base64
 import os
-import shutil
 import socket
 import subprocess
 import sys
-from collections import defaultdict
-from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from itertools import count
 from math import ceil, exp, inf
 from pathlib import Path
 from random import Random
-from statistics import median
 from tempfile import TemporaryDirectory
-from time import monotonic, process_time
-from types import SimpleNamespace
+from time import monotonic
 from uuid import UUID
 
 import msgpack
@@ -48,9 +36,8 @@ import msgpack
 import vivaldi
 from memberlist import Keyring
 from memberlist.wire import codec, packet, streams
-from shoal import Ring
-from tests.benchmarks.bench_release import CHECKOUT, NotMeasured, packages_of
 from tests.benchmarks.processor_time import used
+from tests.benchmarks.tables import rounded
 from tests.support.ports import free_address
 from tests.support.waiting import until
 
@@ -73,8 +60,21 @@ PACKETS = packet.PacketCodec(
 COORDINATE = vivaldi.Client(vivaldi.Config(), rng=Random(1)).coordinate.encode()
 #: The number of members that join at once.
 CROWD = 100
-#: The seconds for which the model waits for an event, and a joining member for the member list.
-EVENT_TIMEOUT, JOIN_TIMEOUT = 5, 10
+#: The seconds for which a joining member waits for the member list.
+JOIN_TIMEOUT = 10
+AGENTS = {"Shoal": [sys.executable, "-m", "shoal"], "Serf": ["serf"]}
+#: The figures that the table shows.
+ROWS = [
+    "MiB after the join",
+    "CPU seconds: a join, and the next 5 s",
+    "CPU seconds: a third of the pool restarts",
+    "CPU seconds: a third of the pool fails",
+    f"CPU seconds: the seed of {CROWD} simultaneous joins",
+    "pause, seconds: a join, and the next 5 s",
+    f"pause, seconds: the seed of {CROWD} simultaneous joins",
+    f"joins served, of {CROWD}",
+    "a query's lost responses, %",
+]
 
 # The first bytes of memberlist's messages, and of Serf's within a user message.
 PING, ACK, SUSPECT, ALIVE, DEAD, PUSH_PULL = (bytes([kind]) for kind in (0, 2, 3, 4, 5, 6))
@@ -129,7 +129,7 @@ class Others(asyncio.DatagramProtocol):
         self.state = self.state_of(range(size), join=False)
         self.pause = 0.0
         self._pings = {}  # When each ping without an ack was sent.
-        self._heard, self._queries, self._last = bytearray(), set(), b""
+        self._queries, self._last = set(), b""
 
     # --- messages
 
@@ -182,7 +182,6 @@ class Others(asyncio.DatagramProtocol):
         self._last = message
         is_nested = message.startswith((COMPOUND, COMPRESSED))
         for part in PACKETS.split(message)[0] if is_nested else [message]:
-            self._heard += part
             if part.startswith(PING):
                 ack = codec.encode_ack(codec.decode_ping(part).sequence, COORDINATE)
                 self._udp.sendto(PACKETS.seal(ack, False), source)
@@ -246,23 +245,14 @@ class Others(asyncio.DatagramProtocol):
             return len(response) > 150  # An error is shorter.
         return False
 
-    async def time_to_hear(self, text):
-        start = monotonic()
-        try:
-            await until(lambda: text in self._heard, timeout=EVENT_TIMEOUT)
-        except TimeoutError:
-            return inf
-        return monotonic() - start
-
 
 class Agent:
     """The real member's process, and a connection to its RPC port."""
 
-    def __init__(self, packages, address, folder):
+    def __init__(self, command, address, folder):
         self._folder, self._rpc, self._sequence = folder, free_address(), count()
-        self._env = os.environ | {"PYTHONPATH": str(packages or "")}
         self._command = [
-            *([sys.executable, "-m", "shoal"] if packages else ["serf"]),
+            *command,
             *("agent", "-node=real", "-log-level=err", "-snapshot=snapshot"),
             f"-encrypt={base64.b64encode(KEY).decode()}",
             "-bind={}:{}".format(*address),
@@ -273,7 +263,7 @@ class Agent:
     @asynccontextmanager
     async def running(self):
         """Start the process, and kill it after the block."""
-        options = {"cwd": self._folder, "env": self._env, "stdout": subprocess.DEVNULL}
+        options = {"cwd": self._folder, "stdout": subprocess.DEVNULL}
         process = await asyncio.create_subprocess_exec(*self._command, **options)
         self.pid = process.pid
         try:
@@ -289,14 +279,14 @@ class Agent:
 
     async def _connect(self, process):
         if process.returncode is not None:
-            raise NotMeasured(f"the agent has exited with status {process.returncode}")
+            raise RuntimeError(f"the agent has exited with status {process.returncode}")
         with suppress(ConnectionRefusedError):
             return await asyncio.open_connection(*self._rpc)
 
     async def read(self):
         while (value := next(self._unpacker, None)) is None:
             if not (data := await self._reader.read(1 << 20)):
-                raise NotMeasured("the agent has closed the RPC connection")
+                raise RuntimeError("the agent has closed the RPC connection")
             self._unpacker.feed(data)
         return value
 
@@ -305,11 +295,11 @@ class Agent:
         header = pack(b"", Command=command, Seq=next(self._sequence))
         self._writer.write(pack(header, **body) if body else header)
         if error := (await self.read())[b"Error"]:
-            raise NotMeasured(f"{command} has failed: {error.decode()}")
+            raise RuntimeError(f"{command} has failed: {error.decode()}")
 
-    async def count_members(self):
+    async def count(self, kind):
         await self.call("stats")
-        return int((await self.read())[b"serf"][b"members"])
+        return int((await self.read())[b"serf"][kind])
 
     async def count_responses(self):
         await self.call("query", Name="load", Payload=b"", Timeout=4 * 10**9)
@@ -339,54 +329,50 @@ class Round:
     async def measure(self, action):
         self.others.pause, before = 0.0, used([self.agent.pid])
         yield
-        self.figures[f"CPU s: {action}"] = await self.settle() - before
-        self.figures[f"pause, s: {action}"] = self.others.pause
+        self.figures[f"CPU seconds: {action}"] = await self.settle() - before
+        self.figures[f"pause, seconds: {action}"] = self.others.pause
 
     async def first_run(self):
         others, agent, third = self.others, self.agent, range(0, self.others.size, 3)
         restarts = gossip_packets(others.restarts(third))
         suspicions = gossip_packets(others.accusations(SUSPECT, third))
         failures = gossip_packets(others.accusations(DEAD, third))
-        async with self.measure("joining, and the next 5 s"):
+        async with self.measure("a join, and the next 5 s"):
             await agent.call("join", Existing=["{}:{}".format(*others.address)], Replay=False)
             await agent.read()
             await asyncio.sleep(5)
-        assert await agent.count_members() == others.size + 1
+        assert await agent.count(b"members") == others.size + 1
         self.figures["MiB after the join"] = resident_mib(agent.pid)
-        async with self.measure("a periodic state exchange"):
-            assert await others.exchange(others.state)
         lost = others.size - await agent.count_responses()
         self.figures["a query's lost responses, %"] = 100 * lost / others.size
         await self.settle()
         async with self.measure("a third of the pool restarts"):
             await others.gossip(restarts)
-        await agent.call("event", Name="deployed", Payload=b"", Coalesce=False)
-        self.figures["s until an event then leaves"] = await others.time_to_hear(b"deployed")
         async with self.measure("a third of the pool fails"):
             await others.gossip(suspicions)
             await asyncio.sleep(2.2)  # Shoal gives a suspect member time to refute.
             await others.gossip(failures)
+        assert await agent.count(b"failed") >= 0.9 * len(third), "the agent has missed the failures"
 
     async def second_run(self):
         async def has_rejoined():
-            return await self.agent.count_members() > others.size
+            return await self.agent.count(b"members") > others.size
 
         others = self.others
         await until(has_rejoined, 0.2, timeout=60)
         await asyncio.sleep(5)
-        self.figures["CPU s: a restart, and the next 5 s"] = await self.settle()
+        await self.settle()
         crowd = [others.state_of([others.size + n], join=True) for n in range(CROWD)]
         async with others.pinging(), self.measure(f"the seed of {CROWD} simultaneous joins"):
             served = await asyncio.gather(*map(others.exchange, crowd))
-        self.figures["joins served"] = sum(served)
+        self.figures[f"joins served, of {CROWD}"] = sum(served)
 
 
-async def run_round(size, packages):
-    """Return the figures of Shoal's `packages`, or of `serf` for None."""
+async def run_round(size, command):
     others = Others(size)
     with TemporaryDirectory() as folder:
-        round_ = Round(others, agent := Agent(packages, others.agent, folder))
-        async with asyncio.timeout(600), others.listening():
+        round_ = Round(others, agent := Agent(command, others.agent, folder))
+        async with asyncio.timeout(240), others.listening():
             async with agent.running(), others.pinging():
                 await round_.first_run()
             async with agent.running():
@@ -394,57 +380,9 @@ async def run_round(size, packages):
     return round_.figures
 
 
-def cell(values):
-    value = median(values)
-    return f"over {EVENT_TIMEOUT}" if value == inf else f"{value:.{2 if value < 10 else 0}f}"
-
-
-def compare(size, agents, rounds):
-    rows = defaultdict(lambda: defaultdict(list))
-    for _ in range(rounds):
-        for agent, packages in agents.items():
-            for figure, value in asyncio.run(run_round(size, packages)).items():
-                rows[figure][agent].append(value)
-    print(f"{f'{size:,} members':44}", *(f"{agent:>9}" for agent in agents))
-    for figure in sorted(rows, key=lambda it: (it[:3] != "CPU", it[:5] != "pause")):
-        print(f"{figure:44}", *(f"{cell(each):>9}" for each in rows[figure].values()), flush=True)
-
-
-def measure_ring(size):
-    peers = tuple(SimpleNamespace(name=name(number)) for number in range(size))
-    ring = Ring(lambda: peers, {})
-    memory, start = resident_mib("self"), process_time()
-    ring.owner("key")
-    seconds, memory = process_time() - start, resident_mib("self") - memory
-    print(f"a ring of {size:,} members: {seconds:.1f} CPU s, {memory:.0f} MiB")
-
-
-def main(arguments=None):
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    installed = [CHECKOUT, "serf"] if shutil.which("serf") else [CHECKOUT]
-    parser.add_argument(
-        "--members", nargs="+", type=int, default=[1000, 10_000], help="default: 1000 10000"
-    )
-    parser.add_argument(
-        "--agents", nargs="+", default=installed, help=f"default: {' '.join(installed)}"
-    )
-    parser.add_argument("--rounds", type=int, default=1, help="default: 1")
-    parser.add_argument("--ring", action="store_true", help="measure only the hash ring")
-    options = parser.parse_args(arguments)
-    if options.rounds < 1 or min(options.members) < 3:
-        parser.error("a run needs a round and three members")
-    if "serf" in options.agents and "serf" not in installed:
-        parser.error("`serf` is not installed")
-    with ExitStack() as stack:
-        agents = {it: None if it == "serf" else packages_of(it, stack) for it in options.agents}
-        for size in options.members:
-            if options.ring:
-                measure_ring(size)
-            else:
-                compare(size, agents, options.rounds)
-
-
-if __name__ == "__main__":
-    main()
+def table(is_quick):
+    size = 9 if is_quick else 10_000
+    found = [asyncio.run(run_round(size, command)) for command in AGENTS.values()]
+    yield "Figure", *AGENTS
+    for title in ROWS:
+        yield title, *(rounded(figures[title]) for figures in found)

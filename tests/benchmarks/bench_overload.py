@@ -749,6 +749,26 @@ def cells(results):
     )
 
 
+#: The scenarios of the manual's table, and their titles.
+ROWS = {
+    "twice": "twice the capacity",
+    "twice_impatient": "twice; callers wait 2 s and try three times",
+    "slow_sync_impatient": "twice; a sync takes 0.4 s, and callers wait 1.2 s",
+    "lock_per_request": "twice; each request locks, reads and writes, and callers wait 2 s",
+    "lock_per_request_limited": "the same, but each server refuses more than four at a time",
+    "stall": "half; disks stall for 10 s; callers wait 2 s and try three times",
+    "stall_uncancelled_worst": "a third; disks stall for 5 s; the same callers do not cancel",
+}
+
+
+def table(is_quick):
+    yield "Load", "Goodput", "Recovery"
+    for name in ["stall"] if is_quick else ROWS:
+        results = [measure(name, seed) for seed in ([1] if is_quick else [1, 2, 3])]
+        good, _, _, recovery = cells(results)
+        yield ROWS[name], good, recovery
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("names", nargs="*", default=list(SCENARIOS), metavar="scenario")

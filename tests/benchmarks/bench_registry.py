@@ -14,17 +14,6 @@ which drops the excess. A seed therefore does not repeat its run exactly.
 The agents run the example's `Agent` with stand-in gossip, which answers probes, refutes accusations
 and exchanges member lists with the servers, but detects no failure. System calls cost nothing, and
 agents are infinitely fast, so a real pool does worse.
-
-The first command gave these results on the machine of docs/concepts/performance.md, as the worst of
-its three seeds. The last row is from the second command.
-
-    idle                                             3 % of a core
-    after 8 s without servers                        all look-ups complete
-    after 20 s in which the leader hears no agent    all look-ups complete
-    100 instances change in an outage of 100 s       listed 5 s after it ends
-    all 5,000 change                                 listed after 10 s
-    all servers lose their disks                     the catalogue is incomplete for 75 s
-    1,000 watchers of one service                    21 % of a core; other look-ups all complete
 """
 
 import gc

@@ -1,4 +1,4 @@
-"""One faulty server and a client's rate: `python -m tests.benchmarks.bench_slow_server`.
+"""One faulty server and a client's rate.
 
 Three `RaftDriver`s with default settings run in virtual time. Every link takes 10 ms each way, and
 a sync 1 ms. One `RaftClient` has 16 connections to each name, and 24 callers. They pause for 0.1 to
@@ -6,14 +6,12 @@ a sync 1 ms. One `RaftClient` has 16 connections to each name, and 24 callers. T
 last used the faulty one, or it knows only a balancer. That starts a readiness check each second,
 and excludes a server after two failed checks. It closes no connection. It rotates the requests; on
 the route "least", it picks the server with the fewest unanswered ones. A cancelled call closes its
-connection. With `--handshake`, new connections are set up one after the other.
+connection. With `handshake`, new connections are set up one after the other.
 
-A cell has the rates of the fault's first 10 s and of the next 10 s, as shares of the healthy rate,
-and the number of commands that failed, if any did. With `--handshake`, it also has the number of
-connections that were opened in that time. Each figure is the worst of five seeds.
+A row has the rates of the fault's first 10 s and of the next 10 s, as shares of the healthy rate,
+and the number of commands that failed. Each figure is the worst of five seeds.
 """
 
-import argparse
 import asyncio
 import multiprocessing
 from asyncio import sleep
@@ -139,6 +137,19 @@ FAULTS = {
     "takes 20 ms for `apply`": lambda service, name: setattr(service.apps[name], "cost", 0.02),
     "is 0.15 s further from its peers": lambda service, name: service.distant.add(name),
 }
+ROUTES = {"listed": "all addresses", "balancer": "round robin", "least": "fewest requests"}
+#: A usual fault, the worst known ones, and those that decide between the two balancers.
+ROWS = [
+    ("leader", "crashes", "listed"),
+    ("leader", "is frozen", "listed"),
+    ("leader", "is frozen", "balancer"),
+    ("leader", "is 0.15 s further from its peers", "listed"),
+    ("leader", "is 0.15 s further from its peers", "balancer"),
+    ("follower", "is 0.15 s further from its peers", "balancer"),
+    ("follower", "is 0.15 s further from its peers", "least"),
+    ("follower", "takes 2 s for a sync", "balancer"),
+    ("follower", "takes 2 s for a sync", "least"),
+]
 
 
 def until(time):
@@ -199,40 +210,11 @@ def measure(*arguments, seed=1, **options):
         return pool.apply(simulate, (partial(run, *arguments, **options), seed))
 
 
-def cell(runs):
-    """Format the worst value of each figure."""
-    firsts, seconds, failures, _, connections = zip(*runs, strict=True)
-    first, second, failed, opened = min(firsts), min(seconds), max(failures), max(connections)
-    counts = [f"{n} {what}" for n, what in ((failed, "failed"), (opened, "opened")) if n]
-    return "; ".join([f"{100 * first:.0f} %, then {100 * second:.0f} %", *counts])
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("faults", nargs="*", default=[""], metavar="part of a fault's name")
-    parser.add_argument("--roles", nargs="+", default=["follower", "leader"], help='also "all"')
-    parser.add_argument(
-        "--routes", nargs="+", default=["listed", "balancer"], help='also "only" and "least"'
-    )
-    parser.add_argument("--callers", type=int, default=24)
-    parser.add_argument("--connections", type=int, default=16)
-    parser.add_argument("--pause", type=float, default=0.2, help="a caller's mean, in seconds")
-    parser.add_argument("--handshake", type=float, default=0.0, help="seconds, during the fault")
-    parser.add_argument("--batch", action="store_true", default=argparse.SUPPRESS)
-    parser.add_argument("--seeds", nargs="+", type=int, default=[1, 2, 3, 4, 5])
-    options = vars(parser.parse_args())
-    parts, roles, routes, seeds = map(options.pop, ("faults", "roles", "routes", "seeds"))
-    columns = [(role, route) for role in roles for route in routes]
-    print("| One server |", " | ".join(map(", ".join, columns)), "|")
-    print("|---|" + "--:|" * len(columns))
-    for fault in FAULTS:
-        if any(part in fault for part in parts):
-            cells = [
-                cell(measure(fault, *column, seed=seed, **options) for seed in seeds)
-                for column in columns
-            ]
-            print(f"| {fault} | {' | '.join(cells)} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()
+def table(is_quick):
+    yield "Server", "Fault", "Route", "First 10 s", "Next 10 s", "Failed commands"
+    for role, fault, route in ROWS[:1] if is_quick else ROWS:
+        seeds = [1] if is_quick else range(1, 6)
+        runs = [measure(fault, role, route, seed=seed) for seed in seeds]
+        *shares, failures, _, _ = zip(*runs, strict=True)
+        cells = (f"{100 * min(each):.0f} %" for each in shares)
+        yield role, fault, ROUTES[route], *cells, str(max(failures))

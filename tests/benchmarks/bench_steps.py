@@ -1,12 +1,9 @@
 """Measure the longest step of a server that deletes, expires and restores many keys.
 
-    python -m tests.benchmarks.bench_steps [KEYS]
-
 One server runs without I/O, in virtual time. A step is a timer and the outputs that follow it. All
 figures are CPU time, including garbage collection.
 """
 
-import sys
 from time import process_time
 
 from attrs import evolve
@@ -15,6 +12,7 @@ from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn,
 from kvstore.durations import Milliseconds
 from shoal.runtime.node.state.replica import Replica
 from shoal.runtime.node.state.steps import contents, releasing
+from tests.benchmarks.tables import rounded
 from tests.support.single_server import Alone
 
 
@@ -23,7 +21,7 @@ def measure(job, steps):
     for _ in steps:
         times.append(process_time() - began)
         began = process_time()
-    print(f"{job:20} {sum(times):5.1f} s in total, longest step {max(times):.2f} s", flush=True)
+    return job, rounded(sum(times)), rounded(max(times))
 
 
 def running(server, is_done):
@@ -57,27 +55,30 @@ def restoring(replica, data):
     yield
 
 
-def main(keys=500_000):
+def table(is_quick):
+    yield "Job", "Seconds", "Longest step, seconds"
+    keys = 1000 if is_quick else 500_000
     server = Alone(compact_every=10**9).led()
     replica = server.machine.replica
     list(running(server, lambda: server.now > 5))
     list(applying(server, Configure(evolve(replica.store.config, session_keys_max=keys))))
 
-    measure("write with a TTL", writing(server, keys, ttl=Milliseconds(60_000)))
+    def write(**options):
+        list(writing(server, keys, **options))
+        assert replica.store.count("old/") == keys
+
+    write(ttl=Milliseconds(60_000))
     data, copy = replica.snapshot(), Replica()
-    measure("expire", running(server, lambda: not replica.store.count("old/")))
-    measure("restore", restoring(copy, data))
-    measure("restore over a copy", restoring(copy, data))
+    yield measure("expire the keys", running(server, lambda: not replica.store.count("old/")))
+    yield measure("restore their snapshot", restoring(copy, data))
+    assert copy.store.count("old/") == keys
     del copy
 
-    list(writing(server, keys))
-    measure("delete a prefix", applying(server, DeleteRange("old/")))
-
-    list(applying(server, SessionOpen("session", ttl=seconds(3600))))
-    list(writing(server, keys, owner="session"))
-    measure("end a session", applying(server, SessionClose("session")))
+    write()
+    yield measure("delete them by their prefix", applying(server, DeleteRange("old/")))
     assert not replica.store.count("old/")
 
-
-if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+    list(applying(server, SessionOpen("session", ttl=seconds(3600))))
+    write(owner="session")
+    yield measure("end the session that owns them", applying(server, SessionClose("session")))
+    assert not replica.store.count("old/")

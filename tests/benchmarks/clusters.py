@@ -9,12 +9,13 @@ import os
 import subprocess
 from contextlib import contextmanager
 
+GO_PATH, ZOOKEEPER_JAR = "/usr/share/gocode", "/usr/share/java/zookeeper.jar"
 ORIGINALS = {
     "etcd": ["etcd"],
     "zookeeper": [
         "java",
         "-cp",
-        "/usr/share/java/zookeeper.jar",
+        ZOOKEEPER_JAR,
         "org.apache.zookeeper.server.quorum.QuorumPeerMain",
     ],
     "consul": [os.environ.get("SHOAL_CONSUL", "consul")],
@@ -75,17 +76,9 @@ def consul_arguments(hosts, host, directory):
 ARGUMENTS = {"etcd": etcd_arguments, "zookeeper": zookeeper_arguments, "consul": consul_arguments}
 
 
-def with_slow_fsync(command, milliseconds):
-    """Return a command whose every fsync takes longer. The server remains the direct child."""
-    calls = "fsync,fdatasync"
-    delay = f"inject={calls}:delay_exit={round(milliseconds * 1000)}"
-    quiet = ["-D", "-f", "--seccomp-bpf", "-o", os.devnull]
-    return ["strace", *quiet, "-e", f"trace={calls}", "-e", delay, *command]
-
-
 @contextmanager
 def cluster(system, command, subnet, folder):
-    """Start three servers in 127.0.SUBNET.0/24. Yield their client addresses and process IDs."""
+    """Start three servers in 127.0.SUBNET.0/24. Yield their client addresses."""
     hosts = [f"127.0.{subnet}.{number}" for number in (1, 2, 3)]
     processes = []
     try:
@@ -95,8 +88,7 @@ def cluster(system, command, subnet, folder):
             line = [*command, *ARGUMENTS[system](hosts, host, directory)]
             with (folder / f"{host}.log").open("w") as log:
                 processes.append(subprocess.Popen(line, stdout=log, stderr=log, cwd=folder))
-        addresses = [f"{host}:{CLIENT_PORTS[system]}" for host in hosts]
-        yield addresses, [process.pid for process in processes]
+        yield [f"{host}:{CLIENT_PORTS[system]}" for host in hosts]
     finally:
         for process in processes:
             process.kill()

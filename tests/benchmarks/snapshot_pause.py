@@ -1,16 +1,13 @@
 """The longest time for which a `RaftDriver` completes no command during a snapshot.
 
-    python -m tests.benchmarks.snapshot_pause [KEYS]
-
 One server has a `kvstore.Replica` with values of 100 bytes. One caller writes every 5 ms, until the
-first snapshot is durable. Each pause is given in wall-clock time and in the process's CPU time.
+first snapshot is durable. The store must then have each write.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -21,34 +18,36 @@ from raft.statemachine import Settings
 from raft.wal import StreamingStorage
 from shoal.disk import Directory, LogDirectory
 from shoal.drivers import RaftDriver
+from tests.benchmarks.tables import rounded
 
 
 class Exclusive(kv.Replica):
     concurrent_snapshots = False
 
 
-async def measure(replica: kv.Replica, storage: Any) -> str:
+async def measure(replica: kv.Replica, storage: Any) -> float:
     settings = Settings(snapshot_entries=200, request_timeout=120)
-    put = kv.encode_command(kv.Put("key", b"value"))
+    increment = kv.encode_command(kv.Increment("count"))
     replica.state_digest()  # Only the first digest reads every key.
     gc.collect()
     driver = RaftDriver(replica, "a", storage, send=print, initial=["a"], settings=settings)
     async with driver as server:
-        await server.submit(put)
-        wall, cpu, afterwards = 0.0, 0.0, 0
+        await server.submit(increment)
+        pauses, afterwards = [], 0
         while afterwards < 10:  # These commands are written after the snapshot.
             afterwards += bool(server.status().snapshot_index)
-            start, start_cpu = time.monotonic(), time.process_time()
+            start = time.monotonic()
             await asyncio.sleep(0.005)
-            await server.submit(put)
-            wall = max(wall, time.monotonic() - start)
-            cpu = max(cpu, time.process_time() - start_cpu)
-    return f"{1000 * wall:.0f} ms ({1000 * cpu:.0f} ms of CPU time)"
+            await server.submit(increment)
+            pauses.append(time.monotonic() - start)
+    assert int(replica.store.get("count").value) == 1 + len(pauses)
+    return max(pauses)
 
 
-def main(keys: int = 500_000) -> None:
+def table(is_quick):
+    yield "Snapshots", "Storage", "Milliseconds"
     store = kv.Store()
-    for number in range(keys):
+    for number in range(1000 if is_quick else 500_000):
         store.apply(kv.Put(f"key{number}", bytes(100)))
     chunks = list(kv.SnapshotWriter(store.view()))
     del store
@@ -59,8 +58,5 @@ def main(keys: int = 500_000) -> None:
             if is_streamed:
                 storage = StreamingStorage(storage, Directory(Path(folder, "snapshots")))
             pause = asyncio.run(measure(replica, storage))
-        print(f"{make.__name__} on {type(storage).__name__}: {pause}", flush=True)
-
-
-if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+        kind = "concurrent" if make.concurrent_snapshots else "not concurrent"
+        yield kind, f"`{type(storage).__name__}`", rounded(1000 * pause)

@@ -27,18 +27,9 @@ def test_each_put_changes_its_key():
 
 @pytest.mark.slow
 @pytest.mark.real_time
-def test_a_cluster_reports_a_rate_for_each_load():
-    rows = bench_service.run_cluster("kvstore", [("write", 4, 0.05), ("read", 2, 0.05)])
-
-    assert [row[:2] for row in rows] == [["write", 4], ["read", 2]]
-    assert all(rate > 0 for _, _, rate, _ in rows)
-
-
-@pytest.mark.slow
-@pytest.mark.real_time
 def test_puts_that_the_store_skips_fail_the_run(tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(REPEATING_ONE_VALUE)
     monkeypatch.setattr(bench_service, "CATCH_UP_TIMEOUT", 1)
 
     with pytest.raises(SystemExit, match="has made 1000 changes for"):
-        bench_service.run_cluster("kvstore", [("write", 4, 0.05)], checkout=tmp_path)
+        bench_service.run_cluster("kvstore", [("write", 4, 0.05)], path=tmp_path)

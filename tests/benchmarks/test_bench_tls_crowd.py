@@ -7,7 +7,7 @@ import pytest
 
 pytest.importorskip("aiohttp")
 
-from tests.benchmarks import bench_tls_crowd
+from tests.benchmarks import bench_tls_crowd, tls_clients
 
 
 @pytest.mark.parametrize(
@@ -27,10 +27,10 @@ def test_a_recovery_must_last(writes, expected):
 @pytest.mark.slow
 @pytest.mark.real_time
 def test_a_crowd_whose_writes_are_not_stored_fails_the_run(monkeypatch, tmp_path):
-    program = Path(bench_tls_crowd.tls_clients.__file__).read_text(encoding="utf-8")
+    program = Path(tls_clients.__file__).read_text(encoding="utf-8")
     (copy := tmp_path / "tls_clients.py").write_text(program.replace("kv.Increment", "kv.Get"))
-    monkeypatch.setattr(bench_tls_crowd.tls_clients, "__file__", str(copy))
+    monkeypatch.setattr(tls_clients, "__file__", str(copy))
     monkeypatch.setattr(bench_tls_crowd, "STEADY", 1)
 
     with pytest.raises(AssertionError, match="4 keys have a wrong count"):
-        bench_tls_crowd.crowd("library", 4, limit=1)
+        list(bench_tls_crowd.crowd("Shoal", 4, limit=1))

@@ -1,4 +1,4 @@
-"""The clients of `bench_tls_crowd`, as a program that also runs with the packages of 1.7.1.
+"""The clients of `tls_cluster`, as a program.
 
     tls_clients.py SYSTEM URL,URL,URL crowd SIZE
     tls_clients.py SYSTEM URL,URL,URL rate WORK CALLERS BYTES SECONDS
@@ -15,12 +15,13 @@ import random
 import sys
 import time
 from asyncio import sslproto
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import fmean
 
 import kvstore as kv
 from raft.sessions import CommandFailed
+from shoal.drivers.http import HttpClient
 
 #: Seconds between two writes of a client in a crowd.
 EVERY = 5
@@ -28,6 +29,10 @@ FILES = "server.crt", "client.crt", "client.key"
 
 
 class Shoal:
+    def __init__(self, urls, stack):
+        self.client = HttpClient(urls, tls=FILES)
+        stack.push_async_exit(self.client)
+
     async def count(self, key):
         await self.client.submit(kv.encode_command(kv.Increment(key)))
 
@@ -39,44 +44,8 @@ class Shoal:
         assert isinstance(kv.decode_result(data), kv.PutOk)
 
     async def get(self, key):
-        entry = kv.decode_result(await self.query(kv.encode_command(kv.Get(key)))).entry
+        entry = kv.decode_result(await self.client.query(kv.encode_command(kv.Get(key)))).entry
         return entry and entry.value
-
-
-class Library(Shoal):
-    def __init__(self, urls, stack):
-        from shoal.drivers.http import HttpClient  # noqa: PLC0415
-
-        self.client = HttpClient(urls, tls=FILES)
-        self.query = self.client.query
-        stack.push_async_exit(self.client)
-
-
-class Example(Shoal):
-    """The client of 1.7.1's example, which reads as its guide does."""
-
-    def __init__(self, urls, stack):
-        from client import open_session  # noqa: PLC0415
-
-        from shoal.drivers import RaftClient  # noqa: PLC0415
-
-        self.urls, self.http = urls, open_session()
-        self.client = RaftClient(urls, self.call)
-        stack.push_async_exit(self.http)
-        stack.push_async_exit(self.client)
-
-    async def call(self, name, data, route="execute"):
-        async with self.http.post(f"{self.urls[name]}/{route}", data=data) as response:
-            response.raise_for_status()
-            return await response.read()
-
-    async def query(self, data):
-        import aiohttp  # noqa: PLC0415
-
-        while True:
-            with suppress(aiohttp.ClientError):
-                return await self.call(random.choice(list(self.urls)), data, "query")
-            await asyncio.sleep(0.1)
 
 
 class Etcd:
@@ -202,7 +171,7 @@ async def rate(client, work, callers, size, seconds):
 
 async def main(system, urls, mode, *arguments):
     logging.disable()
-    kind = {"library": Library, "example": Example, "etcd": Etcd}[system]
+    kind = {"Shoal": Shoal, "etcd": Etcd}[system]
     urls = dict(zip("abc", urls.split(","), strict=True))
     async with AsyncExitStack() as stack:
         if mode == "crowd":
@@ -211,7 +180,8 @@ async def main(system, urls, mode, *arguments):
             work, *numbers = arguments
             clients = [kind({name: url}, stack) for name, url in urls.items()]
             print(
-                fmean([await rate(each, work, *map(int, numbers)) for each in clients]), flush=True
+                fmean([await rate(each, work, *map(json.loads, numbers)) for each in clients]),
+                flush=True,
             )
 
 

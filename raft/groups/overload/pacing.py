@@ -7,7 +7,7 @@ saturate a host, time out, and begin again without end. They therefore take turn
 Beside each rule is a load that needs it.
 
 1. A turn lasts until the group is quiescent again or has lost its campaign, and at most for an
-   election timeout (`bench_groups limit`, when one host restarts).
+   election timeout (`bench_groups SPEED`, when one host restarts).
 2. The window, the number of turns at a time, follows the time that the slowest live peer takes to
    respond. It shrinks when frames queue at any of the hosts (`test_slow_hosts_become_ready`), and
    otherwise grows, however long the link is (`test_a_host_that_has_lost_its_disk`).

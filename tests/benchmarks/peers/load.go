@@ -1,26 +1,25 @@
 // A load generator that uses each system's usual Go client.
 //
-//	load SYSTEM JOB ADDRESSES CLIENTS SECONDS VALUE_SIZE
+//	load SYSTEM JOB ADDRESSES CLIENTS SECONDS
 //
-// Each client sends its next request when the previous one has finished. The result is one line of
-// JSON. Consul's own Go client is not in Debian, so Consul is driven through net/http, which that
-// client uses.
+// Each client sends its next request when the previous one has finished. The result is the number of
+// requests per second. A failed request or a wrong value is fatal. Consul's own Go client is not in
+// Debian, so Consul is driven through net/http, which that client uses.
 package main
 
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"os"
-	"sort"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/samuel/go-zookeeper/zk"
@@ -39,7 +38,7 @@ const churnInterval = 10 * time.Millisecond
 type operation func() error
 
 var (
-	value       []byte
+	checks      []operation // run after the measurement
 	lockName    = fmt.Sprint("lock", os.Getpid())
 	etcdClients = map[int]*clientv3.Client{}
 )
@@ -50,16 +49,24 @@ func must(err error) {
 	}
 }
 
-// changing returns a source of values that differ, because Consul skips a write of the same value.
-func changing() func() []byte {
-	own, count := append([]byte(nil), value...), time.Now().UnixNano()
-	return func() []byte {
-		count++
-		for at, rest := 0, count; at < len(own) && at < 16; at, rest = at+1, rest/16 {
-			own[at] = 'a' + byte(rest%16)
-		}
-		return own
+// A value is the last one that a client has written to its key.
+type value struct {
+	data  []byte
+	count int64
+}
+
+// next returns a new value, because Consul skips a write of the same one.
+func (v *value) next() []byte {
+	v.count++
+	v.data = []byte(fmt.Sprintf("%128d%128d", os.Getpid(), v.count))
+	return v.data
+}
+
+func (v *value) check(data []byte, err error) error {
+	if err == nil && !bytes.Equal(data, v.data) {
+		return fmt.Errorf("read %q instead of %q", data, v.data)
 	}
+	return err
 }
 
 func etcd(job, address string, number int) operation {
@@ -70,16 +77,18 @@ func etcd(job, address string, number int) operation {
 		must(err)
 		etcdClients[number%etcdConnections] = client
 	}
-	ctx, key, next := context.Background(), fmt.Sprint("k", number), changing()
-	put := func() error { _, err := client.Put(ctx, key, string(next())); return err }
+	ctx, key, last := context.Background(), fmt.Sprint("k", number), value{}
+	put := func() error { _, err := client.Put(ctx, key, string(last.next())); return err }
+	get := func() error {
+		found, err := client.Get(ctx, key)
+		must(err)
+		return last.check(found.Kvs[0].Value, nil)
+	}
 	must(put())
+	checks = append(checks, get)
 	switch job {
 	case "get":
-		return func() error { _, err := client.Get(ctx, key); return err }
-	case "watch":
-		events := client.Watch(ctx, key, clientv3.WithCreatedNotify())
-		<-events
-		return func() error { must(put()); event := <-events; return event.Err() }
+		return get
 	case "lock":
 		session, err := concurrency.NewSession(client, concurrency.WithTTL(10))
 		must(err)
@@ -93,21 +102,17 @@ func zookeeper(job, address string, number int) operation {
 	quiet := zk.WithLogger(log.New(io.Discard, "", 0))
 	client, _, err := zk.Connect([]string{address}, 10*time.Second, quiet)
 	must(err)
-	path, acl, next := fmt.Sprint("/k", number), zk.WorldACL(zk.PermAll), changing()
-	if _, err := client.Create(path, value, 0, acl); !errors.Is(err, zk.ErrNodeExists) {
+	path, acl, last := fmt.Sprint("/k", number), zk.WorldACL(zk.PermAll), value{}
+	if _, err := client.Create(path, nil, 0, acl); !errors.Is(err, zk.ErrNodeExists) {
 		must(err)
 	}
-	set := func() error { _, err := client.Set(path, next(), -1); return err }
+	set := func() error { _, err := client.Set(path, last.next(), -1); return err }
+	get := func() error { data, _, err := client.Get(path); return last.check(data, err) }
+	must(set())
+	checks = append(checks, get)
 	switch job {
 	case "get":
-		return func() error { _, _, err := client.Get(path); return err }
-	case "watch":
-		return func() error {
-			_, _, event, err := client.GetW(path)
-			must(err)
-			must(set())
-			return (<-event).Err
-		}
+		return get
 	case "lock":
 		lock := zk.NewLock(client, "/"+lockName, acl)
 		return func() error { must(lock.Lock()); return lock.Unlock() }
@@ -120,70 +125,24 @@ type consulClient struct {
 	address string
 }
 
-// call returns the response's body and its X-Consul-Index.
-func (c consulClient) call(method, path string, body []byte) ([]byte, string, error) {
+// call returns the response's body.
+func (c consulClient) call(method, path string, body []byte) ([]byte, error) {
 	request, err := http.NewRequest(method, "http://"+c.address+path, bytes.NewReader(body))
 	must(err)
 	response, err := c.http.Do(request)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	defer response.Body.Close()
 	data, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s %s: status %d", method, path, response.StatusCode)
 	}
-	return data, response.Header.Get("X-Consul-Index"), err
+	return data, err
 }
 
 func (c consulClient) operation(method, path string, body []byte) operation {
-	return func() error { _, _, err := c.call(method, path, body); return err }
-}
-
-// watch writes a new value each time, and waits for the blocking query that reports the value.
-func (c consulClient) watch(key string) operation {
-	changed, count := make(chan struct{}), 0
-	_, index, err := c.call("GET", key, nil)
-	must(err)
-	go func() {
-		for {
-			_, next, err := c.call("GET", key+"?index="+index, nil)
-			must(err)
-			if next != index {
-				changed <- struct{}{}
-			}
-			index = next
-		}
-	}()
-	return func() error {
-		count++
-		must(c.operation("PUT", fmt.Sprint(key, "?flags=", count), value)())
-		<-changed
-		return nil
-	}
-}
-
-// lock follows Consul's leader election guide: acquire, or block until the key changes.
-func (c consulClient) lock() operation {
-	data, _, err := c.call("PUT", "/v1/session/create", []byte(`{"TTL":"60s"}`))
-	must(err)
-	var session struct{ ID string }
-	must(json.Unmarshal(data, &session))
-	key := "/v1/kv/" + lockName
-	return func() error {
-		for {
-			data, _, err := c.call("PUT", key+"?acquire="+session.ID, nil)
-			must(err)
-			if bytes.HasPrefix(data, []byte("true")) {
-				return c.operation("PUT", key+"?release="+session.ID, nil)()
-			}
-			for index, held := "0", true; held; {
-				data, index, err = c.call("GET", key+"?index="+index, nil)
-				must(err)
-				held = bytes.Contains(data, []byte(`"Session"`))
-			}
-		}
-	}
+	return func() error { _, err := c.call(method, path, body); return err }
 }
 
 func (c consulClient) register(node, service, status string) {
@@ -203,7 +162,7 @@ func (c consulClient) churn() {
 }
 
 func (c consulClient) health() error {
-	data, _, err := c.call("GET", "/v1/health/service/web?passing", nil)
+	data, err := c.call("GET", "/v1/health/service/web?passing", nil)
 	if found := bytes.Count(data, []byte(`"Checks"`)); err == nil && found != serviceInstances {
 		return fmt.Errorf("the response has %d instances", found)
 	}
@@ -212,16 +171,14 @@ func (c consulClient) health() error {
 
 func consul(job, address string, number int) operation {
 	client := consulClient{&http.Client{Transport: &http.Transport{}}, address}
-	key, next := fmt.Sprint("/v1/kv/k", number), changing()
-	put := func() error { return client.operation("PUT", key, next())() }
+	key, last := fmt.Sprint("/v1/kv/k", number), value{}
+	put := func() error { return client.operation("PUT", key, last.next())() }
+	get := func() error { return last.check(client.call("GET", key+"?raw", nil)) }
 	must(put())
+	checks = append(checks, get)
 	switch job {
 	case "get":
-		return client.operation("GET", key, nil)
-	case "watch":
-		return client.watch(key)
-	case "lock":
-		return client.lock()
+		return get
 	case "health", "churn":
 		for n := 1; n <= serviceInstances && number == 0; n++ {
 			client.register(fmt.Sprint("w", n), "web", "passing")
@@ -246,17 +203,14 @@ func main() {
 	}
 	connect, job, addresses := systems[os.Args[1]], os.Args[2], strings.Split(os.Args[3], ",")
 	clients, seconds := int(number(os.Args[4])), number(os.Args[5])
-	value = bytes.Repeat([]byte("v"), int(number(os.Args[6])))
 
 	var operations []operation
 	for n := 0; n < clients; n++ {
 		operations = append(operations, connect(job, addresses[n%len(addresses)], n))
 	}
 	var (
-		latencies []float64
-		failures  int
-		mutex     sync.Mutex
-		group     sync.WaitGroup
+		count atomic.Int64
+		group sync.WaitGroup
 	)
 	began := time.Now()
 	for _, run := range operations {
@@ -264,27 +218,15 @@ func main() {
 		go func(run operation) {
 			defer group.Done()
 			for time.Since(began).Seconds() < seconds {
-				start := time.Now()
-				err := run()
-				latency := time.Since(start).Seconds() * 1000
-				mutex.Lock()
-				if err != nil {
-					failures++
-				} else {
-					latencies = append(latencies, latency)
-				}
-				mutex.Unlock()
+				must(run())
+				count.Add(1)
 			}
 		}(run)
 	}
 	group.Wait()
-	elapsed, count := time.Since(began).Seconds(), len(latencies)
-	if count == 0 {
-		log.Fatalf("all %d requests failed", failures)
+	rate := float64(count.Load()) / time.Since(began).Seconds()
+	for _, check := range checks {
+		must(check())
 	}
-	sort.Float64s(latencies)
-	must(json.NewEncoder(os.Stdout).Encode(map[string]float64{
-		"count": float64(count), "rate": float64(count) / elapsed, "errors": float64(failures),
-		"p50": latencies[count/2], "p99": latencies[count*99/100],
-	}))
+	fmt.Println(rate)
 }

@@ -1,8 +1,11 @@
-"""Measures one server's memory and disk for the sizing table: `python -m tests.soak.sizing`."""
+"""The memory and disk of one server of the runtime.
+
+A client writes every key twice, and takes a backup. The server is then killed and restarted, and
+must have its keys.
+"""
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import signal
@@ -14,12 +17,12 @@ from kvstore import Put
 from tests.soak.cluster import MB, Server, shoal_store, until
 
 #: The number of keys and the size of a value.
-STORES = [(0, 0), (100_000, 100), (10_000, 10_000), (500, 500_000)]
+STORES = [(100_000, 100), (10_000, 10_000), (500, 500_000)]
 
 
 async def fill(url, keys, size):
     """Write every key twice, so that the history and the log are as large as the data."""
-    batch = max(1, min(100, 500_000 // max(1, size)))
+    batch = max(1, min(100, 500_000 // size))
     async with shoal.connect(url, timeout=120) as client:
         for first in [*range(0, keys, batch)] * 2:
             numbers = range(first, min(keys, first + batch))
@@ -46,21 +49,17 @@ async def measure(folder, keys, size):
         server.start(1, [])
         await until(server.is_ready)
         server.measure()
+        async with shoal.connect(f"shoal://{server.address}", timeout=120) as client:
+            for number in 0, keys - 1:
+                assert len((await client.get(f"key/{number:08}")).value) == size
     finally:
         server.kill()
-    sizes = memory, server.memory, disk, (folder / "backup").stat().st_size
-    print(f"| {keys:,} x {size:,} B |", *(f"{each / MB:.0f} MB |" for each in sizes), flush=True)
+    return memory, server.memory, disk, (folder / "backup").stat().st_size
 
 
-def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.soak.sizing", description=__doc__)
-    parser.add_argument("stores", nargs="*", metavar="KEYSxBYTES", help="such as 1000x500")
-    stores = [tuple(map(int, each.split("x"))) for each in parser.parse_args().stores]
-    print("| Live data | Peak memory | At a restart | Peak disk | Backup |\n|---|--:|--:|--:|--:|")
-    for keys, size in stores or STORES:
+def table(is_quick):
+    yield "Keys", "Bytes in a value", "Peak memory", "At a restart", "Peak disk", "Backup"
+    for keys, size in [(100, 100)] if is_quick else STORES:
         with tempfile.TemporaryDirectory(prefix="shoal-sizing-") as folder:
-            asyncio.run(asyncio.wait_for(measure(Path(folder), keys, size), 900))
-
-
-if __name__ == "__main__":
-    main()
+            sizes = asyncio.run(measure(Path(folder), keys, size))
+        yield f"{keys:,}", f"{size:,}", *(f"{each / MB:,.0f} MB" for each in sizes)

@@ -1,0 +1,35 @@
+"""The rates of one remote client with mutual TLS, at the servers of `tls_cluster`.
+
+The callers share the client. A rate is the mean of three clients, one for each server. The stored
+values are checked in the end.
+"""
+
+import json
+
+from tests.benchmarks.tables import rounded
+from tests.benchmarks.tls_cluster import SYSTEMS, Cluster
+
+#: The title, and the work, callers and bytes for `tls_clients.rate`.
+RATES = {
+    "commands, 1 caller": ("count", 1, 0),
+    "commands, 256 callers": ("count", 256, 0),
+    "queries, 1 caller": ("get", 1, 100),
+    "queries, 256 callers": ("get", 256, 100),
+    "writes of 100 kB, 16 callers": ("put", 16, 100_000),
+}
+
+
+def rates(system, seconds):
+    with Cluster(system) as cluster:
+        cluster.start()
+        cluster.wait_until_ready()
+        for work in RATES.values():
+            clients = cluster.clients("rate", *work, seconds)
+            yield rounded(json.loads(clients.stdout.readline()))
+            assert clients.wait() == 0
+
+
+def table(is_quick):
+    yield "Each second", *SYSTEMS
+    columns = [list(rates(system, 0.05 if is_quick else 1.5)) for system in SYSTEMS]
+    yield from zip(RATES, *columns, strict=True)
