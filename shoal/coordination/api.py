@@ -88,8 +88,8 @@ class CoordinationAPI(KeyValueAPI):
                 announced = store.name.encode() if value is None else value
                 return Claim(store, session, prefix, announced, is_shared=shared)
             if shared:
-                return SharedKeyLock(store, session, name)
-            return ExclusiveKeyLock(store, session, name, value)
+                return SharedKeyLock(store, session, prefix, name)
+            return ExclusiveKeyLock(store, session, prefix, name, value)
 
         ttl, timeout = check_ttl(ttl), check_timeout(timeout)
         return Lock(

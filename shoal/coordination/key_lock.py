@@ -95,10 +95,12 @@ _READER: Final = 1 << 32
 class _KeyLock(Claim):
     """Base class for a contender, which is one attempt to acquire an exclusive or shared lock."""
 
-    def __init__(self, store: Backend, session: Lease, name: str, *, is_shared: bool) -> None:
-        super().__init__(store, session, store.line_prefix("lock", name), is_shared=is_shared)
+    def __init__(
+        self, store: Backend, session: Lease, prefix: str, name: str, *, is_shared: bool
+    ) -> None:
+        super().__init__(store, session, prefix, is_shared=is_shared)
         self._name = name
-        self._marker = store.line_prefix("lock-key", name)
+        self._marker = _CREATED + prefix.removeprefix(_LINES)
         self._locker = session.id  # the session that locks the key
 
     def proof(self) -> Check:
@@ -172,8 +174,10 @@ class _KeyLock(Claim):
 class ExclusiveKeyLock(_KeyLock):
     """A contender for an exclusive lock."""
 
-    def __init__(self, store: Backend, session: Lease, name: str, value: bytes | None) -> None:
-        super().__init__(store, session, name, is_shared=False)
+    def __init__(
+        self, store: Backend, session: Lease, prefix: str, name: str, value: bytes | None
+    ) -> None:
+        super().__init__(store, session, prefix, name, is_shared=False)
         self._key_value = value
         self._first_try: Entry | None = None
         self._displaced: bytes | None = None  # the stored value that `value` replaces
@@ -338,8 +342,8 @@ class ExclusiveKeyLock(_KeyLock):
 class SharedKeyLock(_KeyLock):
     """One caller's attempt to acquire a lock in shared (read) mode, alongside other holders."""
 
-    def __init__(self, store: Backend, session: Lease, name: str) -> None:
-        super().__init__(store, session, name, is_shared=True)
+    def __init__(self, store: Backend, session: Lease, prefix: str, name: str) -> None:
+        super().__init__(store, session, prefix, name, is_shared=True)
         self._group: Lease | None = None
         self._seen: GetOk | None = None  # the lock's key, if the last write has read it
 
