@@ -2,7 +2,8 @@
 
 One server runs in this process, with its log in memory and values of 100 bytes. The callers are 64
 tasks on its event loop, or 8 threads that use `shoal.sync`. No two of them contend for a lock. A
-cell has the process's CPU microseconds for one operation, as the median of three rounds.
+cell has the process's CPU microseconds for one operation, as the median of three rounds. The
+server takes no snapshots, whose time would be charged to whichever operation was running.
 
 Each result is checked. The store must also have made each operation's changes, and must have as
 many keys as before, so that every hold has ended and every job has finished.
@@ -19,7 +20,7 @@ from typing import NamedTuple
 
 import kvstore as kv
 import shoal.sync
-from raft.statemachine import MemoryStorage
+from raft.statemachine import MemoryStorage, Settings
 from shoal import txn
 from shoal.drivers import RaftDriver
 from tests.benchmarks.tables import rounded
@@ -129,7 +130,10 @@ def measure(keys, calls, rounds):
         assert new_size == size, "keys are left over"
         return 1e6 * seconds / calls
 
-    server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+    settings = Settings(snapshot_entries=1 << 30, snapshot_bytes=1 << 40)
+    server = RaftDriver(
+        kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"], settings=settings
+    )
     on_loop, figures = [], {}
     with shoal.sync.DriverCoordinator(serve()) as blocking, ThreadPoolExecutor(THREADS) as pool:
         for name, operation in OPERATIONS.items():

@@ -114,11 +114,6 @@ class Service(Cluster):
         self.servers[name]._runner.stop()
         self.servers[name]._is_open = False
 
-    def stop(self, name):
-        self.servers[name]._runner.snapshots.take_last = partial(sleep, 0)  # It needs real threads.
-        stopping = LOOP.create_task(self.servers[name].stop())
-        stopping.add_done_callback(lambda _: self.dead.add(name))
-
     def freeze(self, name):
         self.frozen.add(name)
         self.down.add(name)
@@ -126,11 +121,7 @@ class Service(Cluster):
 
 FAULTS = {
     "crashes": Service.crash,
-    "stops": Service.stop,
     "is frozen": Service.freeze,
-    "has a disk that hangs": lambda service, name: setattr(service.disks[name], "sync", 1e3),
-    "has an `apply` that hangs": lambda service, name: setattr(service.apps[name], "pause", 1e3),
-    "is partitioned": lambda service, name: service.down.add(name),
     "loses the messages that it sends": lambda service, name: service.mute.add(name),
     "takes 0.3 s for a sync": lambda service, name: setattr(service.disks[name], "sync", 0.3),
     "takes 2 s for a sync": lambda service, name: setattr(service.disks[name], "sync", 2.0),

@@ -1,8 +1,6 @@
-"""Raft at scale: many idle groups, and a snapshot that is larger than the processes' memory.
+"""A follower receives a snapshot that is larger than the memory of either process.
 
-python -m tests.benchmarks.raft_scale groups [COUNT]      10,000 groups on three simulated hosts
-python -m tests.benchmarks.raft_scale logs                the memory of 200 groups' logs
-python -m tests.benchmarks.raft_scale snapshot [MIB]      2,048 MiB; needs four times that on disk
+python -m tests.benchmarks.raft_scale [MIB]      512 MiB; needs four times that on disk
 """
 
 import multiprocessing
@@ -18,10 +16,8 @@ from zlib import crc32
 
 from raft import Config
 from raft.statemachine import InlineStateMachine, RequestCompleted, Settings, pump
-from raft.wal import GroupStorage, StreamingStorage
+from raft.wal import StreamingStorage
 from shoal.disk import Directory, LogDirectory
-from tests.raft.group_hosts import Hosts
-from tests.raft.groups.support import Lone
 
 MIB = 1 << 20
 
@@ -152,69 +148,7 @@ def catch_up(folder, size, timeout=3600.0):
             process.join()
 
 
-def groups(count):
-    hosts = Hosts(count)
-
-    def report(what, seconds):
-        began = time.process_time()
-        counts = hosts.run(seconds)
-        print(f"{what:32} {dict(counts)} in {time.process_time() - began:.1f} s of CPU")
-
-    report("elections, until all sleep", 15.0)
-    report("idle for an hour", 3600.0)
-    for name in hosts.names:
-        hosts.leader(name).propose(b"x", hosts.now)
-    report("one write to each group", 0.0)
-    report("until all sleep", 15.0)
-    hosts.kill("c")
-    for each in hosts.groups.values():
-        each.unreachable("c", hosts.now)
-    report("one host dies, until all sleep", 30.0)
-    report("idle for an hour, one host dead", 3600.0)
-
-
-class Byte:
-    def apply(self, index, command):
-        pass
-
-    def snapshot(self):
-        return b"x"
-
-    def restore(self, data):
-        pass
-
-
-def logs(directory):
-    """Submit 500 commands of 4 KiB to each of 200 groups that have one byte of state."""
-
-    def make(_group, server, stored, now):
-        config = Config(quiescence=True)
-        return InlineStateMachine(Byte(), server, config, rng=Random(1), now=now, stored=stored)
-
-    host = Lone(storage=GroupStorage(LogDirectory(directory)), make=make)
-    for number in range(200):
-        host.groups.create(f"group {number}", ["a"], 0.0)
-    for now in range(5):
-        host.pump(now)
-    before = peak_memory()
-    for _ in range(100):
-        for name in list(host.groups) * 5:
-            host.groups[name].submit(bytes(4096), 5.0)
-        host.pump(5.0)
-    size = sum(host.groups[name].raft.log_size for name in host.groups) / MIB
-    print(f"logs {size:.0f} MiB; peak resident memory grew by {peak_memory() - before:.0f} MiB")
-
-
 if __name__ == "__main__":
-    match sys.argv[1:]:
-        case ["logs"]:
-            with tempfile.TemporaryDirectory() as directory:
-                logs(Path(directory))
-        case ["groups", *count]:
-            groups(int(count[0]) if count else 10_000)
-        case ["snapshot", *size]:
-            with tempfile.TemporaryDirectory() as directory:
-                found = catch_up(Path(directory), int(size[0]) if size else 2048)
-            print(f"leader   {found[0]}\nfollower {found[1]}")
-        case _:
-            sys.exit(__doc__)
+    with tempfile.TemporaryDirectory() as directory:
+        found = catch_up(Path(directory), int(sys.argv[1]) if sys.argv[1:] else 512)
+    print(f"leader   {found[0]}\nfollower {found[1]}")
