@@ -220,7 +220,12 @@ def test_a_live_member_refutes_a_forced_leave(seed: int) -> None:
 
     calm(made)
     assert made.machine("n2").stats.refutations >= 1
-    assert [changes(made, name, "n2") for name in made.machines] == [[Change.JOIN]] * 6
+    for name in ("n4", "n5"):  # They saw it leaving, and alive again.
+        assert Change.UPDATE in changes(made, name, "n2")
+    for name in made.machines:
+        first, *later = changes(made, name, "n2")
+        assert first is Change.JOIN
+        assert set(later) <= {Change.UPDATE}
 
 
 def test_an_absent_member_learns_of_a_forced_leave(seed: int) -> None:

@@ -27,7 +27,7 @@ def load():
         serfevents=import_all("serfevents"),
         vivaldi=import_all("vivaldi"),
         SerfAgent=import_all("shoal.serf.agent").SerfAgent,
-        SerfSnapshot=import_all("shoal.disk.serf_snapshot").SerfSnapshot,
+        SerfSnapshot=import_all("shoal.disk").SerfSnapshot,
     )
 
 
