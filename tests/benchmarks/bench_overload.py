@@ -337,6 +337,17 @@ async def restart_under_uneven_flood():
 
 
 @scenario
+async def stall_after_cheap_commands():
+    """Like `stall`, but the latest commands cost nothing, so all attempts fit into the window."""
+    cluster = await Cluster()
+    await Callers(cluster.all, lambda: command(cost=0)).offer(25, 3)
+    callers = Callers(cluster.all, **IMPATIENT)
+    cluster.stall(10)
+    await callers.offer(25, 10)
+    return {"recovery": await callers.recovery(25)}
+
+
+@scenario
 async def stall_slow_sync():
     """Like `stall`, but a sync takes 0.6 s."""
     cluster = await Cluster(sync=0.6)
@@ -757,6 +768,7 @@ ROWS = {
     "lock_per_request": "twice; each request locks, reads and writes, and callers wait 2 s",
     "lock_per_request_limited": "the same, but each server refuses more than four at a time",
     "stall": "half; disks stall for 10 s; callers wait 2 s and try three times",
+    "stall_after_cheap_commands": "the same, but the commands before the stall cost nothing",
     "stall_uncancelled_worst": "a third; disks stall for 5 s; the same callers do not cancel",
 }
 
