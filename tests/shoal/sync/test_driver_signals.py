@@ -47,7 +47,7 @@ async def serve(name, udp, ports):
     async with server:
         loop.add_reader(udp, lambda: server.receive(udp.recv(65536)))
         try:
-            async with shoal.DriverCoordinator(server, grace=25) as store:
+            async with shoal.DriverCoordinator(server, limits=None, grace=25) as store:
                 yield store
         finally:
             loop.remove_reader(udp)
