@@ -233,9 +233,13 @@ def pysyncobj_server(system, own, places, directory, loads):
         return summary(latencies, start)
 
     files = {"journalFile": f"{directory}.log", "fullDumpFile": f"{directory}.dump"}
-    config = SyncObjConf(**files, **PYSYNCOBJ[system])
+    config = SyncObjConf(**files, connectionRetryTime=0.1, **PYSYNCOBJ[system])
     server = Replicated(own, [place for place in places if place != own], config)
     puts, results, writes = pairs(), [], []
+    # PySyncObj has no pre-vote, so a server that connects late would depose the leader.
+    while not all(map(server.isNodeConnected, server.otherNodes)):
+        time.sleep(0.1)
+    time.sleep(config.raftMaxTimeout)
     while not has_input():
         if server._isLeader() and is_first_leader(directory):
             for part in fill():
