@@ -99,7 +99,8 @@ def test_repeated_leaves_and_rejoins_of_a_member_are_accepted_each_time(seed: in
 
     calm(made)
     assert made.beliefs("n5")["n2"] == "alive"
-    told = changes(made, "n1", "n2")
+    # A peer's state can still list it as having left, and its refutation is an update.
+    told = [change for change in changes(made, "n1", "n2") if change is not Change.UPDATE]
     assert told == [Change.JOIN, *[Change.LEAVE, Change.JOIN] * 4]
 
 
