@@ -13,7 +13,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.base.platforms import kill_group
 from shoal.errors import describe_os_error
@@ -42,7 +42,10 @@ async def supervise(
 
     A cancellation ends the command first, and sends SIGKILL after `limit` seconds at the latest.
     """
-    with _without_pauses() as terminal:
+    started: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+    with _without_pauses() as terminal, ExitStack() as forwarding:
+        # The command already runs before the next call returns, and must not outlive this process.
+        forwarding.enter_context(_signals_passed_on(started))
         try:
             process = await asyncio.create_subprocess_exec(
                 *line, env=environment, process_group=0 if hasattr(os, "killpg") else None
@@ -53,11 +56,11 @@ async def supervise(
         except OSError as error:  # not an executable, or no permission
             print(f"{line[0]!r} can't be run: {describe_os_error(error)}", file=sys.stderr)
             return NOT_EXECUTABLE
-        group = process.pid
+        started.set_result(group := process.pid)
         if terminal is not None:
             _give(terminal, group)
         try:
-            with _signals_passed_on(group):
+            with forwarding:
                 code = await process.wait()
             await asyncio.to_thread(end_group, group, grace=GRACE)
         except BaseException:  # also while the command's children are ending
@@ -92,8 +95,8 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None, grace: floa
 
 
 @contextmanager
-def _signals_passed_on(group: int) -> Iterator[None]:
-    """Forward signals to the child's process group during the `with` block.
+def _signals_passed_on(group: asyncio.Future[int]) -> Iterator[None]:
+    """Forward signals to the child's process group during the `with` block, once it is known.
 
     The forwarded signals are listed in `_STOPPING` and `_PASSED`. After SIGINT or SIGTERM, the
     group receives SIGKILL unless the `with` block exits within `GRACE` seconds. Signals that this
@@ -104,9 +107,12 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 
     last: list[asyncio.TimerHandle] = []
 
-    def pass_on(number: int) -> None:
+    def send(number: int) -> None:
         with suppress(ProcessLookupError, PermissionError):
-            os.killpg(group, number)
+            os.killpg(group.result(), number)
+
+    def pass_on(number: int) -> None:
+        group.add_done_callback(lambda _: send(number))
 
     def stop(number: int) -> None:
         pass_on(number)

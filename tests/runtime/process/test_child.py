@@ -80,6 +80,24 @@ def test_signals_are_forwarded_to_the_command(tmp_path: Path) -> None:
     assert asyncio.run(story()) == 7
 
 
+def test_a_signal_during_the_start_reaches_the_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    note, create = tmp_path / "ready", asyncio.create_subprocess_exec
+
+    async def create_slowly(*line, **options):
+        process = await create(*line, **options)
+        await asyncio.to_thread(written, note)
+        os.kill(os.getpid(), signal.SIGWINCH)  # Unlike the others, it cannot end the test.
+        await asyncio.sleep(0.05)
+        return process
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", create_slowly)
+    script = f"trap 'exit 7' WINCH; echo yes > {note}; for _ in $(seq 100); do sleep 0.05; done"
+
+    assert asyncio.run(supervise([*SHELL, script], os.environ)) == 7
+
+
 def test_a_non_executable_file_gives_the_shells_exit_code(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
