@@ -45,7 +45,13 @@ class Operator(Deployment):
         rafts = (self.servers[each].raft for each in self.founders if each in self.servers)
         has_member = any(raft.configuration.voters for raft in rafts)
         self.note("start", name)
-        self.start(name, expect=EXPECT * (name in self.founders and has_member), **self.options)
+        expect = EXPECT * (name in self.founders and has_member)
+        try:
+            self.start(name, expect=expect, **self.options)
+        except ValueError as error:  # Its disk is from before the restore.
+            if "to keep the log, start without `backup`" not in str(error):
+                raise
+            self.start(name, expect=expect)
 
     def halt(self, name, *, leave=False, erase=False):
         self.note("stop", name, f"{leave=} {erase=}")
