@@ -169,6 +169,7 @@ async def _(meter):
 
     [leader] = (await Servers(meter, application=Store)).leader
     async with shoal.DriverCoordinator(leader) as store:
+        await asyncio.sleep(1)  # A new store first gets its limits.
         await meter.repeat(lambda: asyncio.gather(*map(cycle, range(64))), 64)
 
 
