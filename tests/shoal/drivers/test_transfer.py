@@ -1,7 +1,5 @@
 """`RaftDriver.transfer` moves the leadership to a chosen voter."""
 
-import asyncio
-
 import pytest
 
 from raft.statemachine import FailureCode
@@ -30,13 +28,11 @@ async def test_a_transfer_waits_while_the_disk_thread_has_the_state_machine(clus
         runner = servers[leader]._runner
         runner._deferred = []
 
-        transfer = asyncio.create_task(servers[leader].transfer(heir))
-        await asyncio.sleep(0.001)
+        runner.transfer(heir)
         assert runner.machine.raft.status().transferee is None
-        runner._deferred = None
-        runner.wake()
+        runner._resume()
 
-        await transfer
+        await servers[leader].transfer(heir)
         assert servers[leader].leader == heir
 
 
