@@ -13,13 +13,13 @@ import random
 import time
 from asyncio import sleep
 from collections import Counter, defaultdict, deque
+from importlib import import_module
 from itertools import count, cycle
 
 import kvstore as kv
 import shoal
 from raft.sessions import Attempt, CommandFailed, RemoteClient
 from raft.statemachine import MemoryStorage, Settings
-from shoal.coordination.driver import driver_backend
 from shoal.drivers import RaftClient, RaftDriver, RequestError, raft_client
 from shoal.drivers.raft_driver import driver, runner
 
@@ -59,6 +59,8 @@ def simulate(scenario, seed):
     time.monotonic = lambda: LOOP.now + LOOP.spent
     time.clock_gettime = lambda _: LOOP.now
     runner.Worker, driver.Random = Worker, new_random
+    # `bench_release` also runs this on earlier releases, in which the module has another folder.
+    driver_backend = import_module("..driver_backend", shoal.DriverCoordinator.__module__)
     driver_backend.SystemRandom = raft_client.Random = new_random
     Callers.seed = seed
     RNG.seed(seed)
