@@ -1,8 +1,10 @@
-"""Killing an asyncio subprocess, and closing the pipes to the subprocess."""
+"""Starting and killing an asyncio subprocess, and closing the pipes to the subprocess."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from shoal.runtime.platforms import kill_group
 
@@ -11,6 +13,24 @@ async def kill(process: asyncio.subprocess.Process) -> None:
     """Kill the process group that `process` leads, close the pipes, and wait for the exit."""
     kill_group(process.pid)
     await close_pipes(process)
+
+
+async def start(
+    starting: Awaitable[asyncio.subprocess.Process],
+    end: Callable[[asyncio.subprocess.Process], Awaitable[None]] = kill,
+) -> asyncio.subprocess.Process:
+    """Await the start of a process. After a cancellation, complete the start, and call `end`.
+
+    The process runs before its start returns, so it may already have children. If the start itself
+    were cancelled, asyncio would kill the process, but not those children.
+    """
+    task = asyncio.ensure_future(starting)
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with suppress(OSError, ValueError):  # The process could not be started.
+            await end(await task)
+        raise
 
 
 async def close_pipes(process: asyncio.subprocess.Process) -> None:

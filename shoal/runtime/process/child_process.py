@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.errors import describe_os_error
+from shoal.runtime.net.pipes import start
 from shoal.runtime.platforms import kill_group
 from shoal.runtime.process.exit_codes import SIGNALLED
 from shoal.runtime.process.watchdog import watchdog
@@ -45,13 +46,18 @@ async def supervise(
     """
     started: asyncio.Future[int] = asyncio.get_running_loop().create_future()
     grace = min(GRACE, limit)
+
+    async def end(process: asyncio.subprocess.Process) -> None:
+        await asyncio.shield(asyncio.to_thread(end_group, process.pid, grace=grace))
+
     with watchdog(grace) as watch, _without_pauses() as terminal, ExitStack() as forwarding:
         # The command already runs before the next call returns, and must not outlive this process.
         forwarding.enter_context(_signals_passed_on(started))
         try:
-            process = await asyncio.create_subprocess_exec(
+            starting = asyncio.create_subprocess_exec(
                 *line, env=environment, process_group=0 if hasattr(os, "killpg") else None
             )
+            process = await start(starting, end)
         except FileNotFoundError:
             print(f"command not found: {line[0]!r}", file=sys.stderr)
             return NOT_FOUND
@@ -67,7 +73,7 @@ async def supervise(
                 code = await process.wait()
             await asyncio.to_thread(end_group, group, grace=GRACE)
         except BaseException:  # also while the command's children are ending
-            await asyncio.shield(asyncio.to_thread(end_group, group, grace=grace))
+            await end(process)
             raise
     return code if code >= 0 else SIGNALLED - code
 

@@ -23,7 +23,7 @@ from attrs import frozen
 
 from memberlist import MemberlistError
 from serfevents import Member, MembersChanged, QueryReceived, SerfEventsError, UserEventReceived
-from shoal.runtime.net.pipes import kill
+from shoal.runtime.net.pipes import kill, start
 from shoal.runtime.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.runtime.serf.journal import Journal
 
@@ -209,7 +209,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
         OSError: The command can't be started.
         ValueError: The command contains a NUL character.
     """
-    process = await asyncio.create_subprocess_shell(
+    starting = asyncio.create_subprocess_shell(
         command,
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
@@ -217,6 +217,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
         env=os.environ | dict(variables),
         start_new_session=True,  # so that the script's children can be killed with it
     )
+    process = await start(starting)
     try:
         output, _ = await asyncio.gather(_read_end(process.stdout), _feed(process.stdin, given))
         return await process.wait(), output

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from shoal.base import timeouts
-from shoal.runtime.net.pipes import close_pipes, kill
+from shoal.runtime.net.pipes import close_pipes, kill, start
 from shoal.runtime.servers.consul.agent.state_client import StateClient
 from shoal.runtime.servers.consul.errors import ConsulError
 from shoal.runtime.servers.consul.state import keys
@@ -112,19 +112,20 @@ class RemoteExec:
         """Run a `consul exec` job, write its output to the KV store, and return its exit code."""
         with tempfile.TemporaryDirectory() as folder:
             command = _command(job, Path(folder, "rexec"))
-            start = (
+            create = (
                 partial(asyncio.create_subprocess_shell, command)
                 if isinstance(command, str)
                 else partial(asyncio.create_subprocess_exec, *command)
             )
             try:
-                process = await start(
+                starting = create(
                     stdin=asyncio.subprocess.DEVNULL,
                     stdout=asyncio.subprocess.PIPE,
                     stderr=asyncio.subprocess.STDOUT,
                     start_new_session=True,
                     env={**os.environ, "CONSUL_REXEC": session},
                 )
+                process = await start(starting)
             except OSError as error:
                 await self._write(place, session, "out/00000", str(error).encode())
                 return _FAILED

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from shoal.runtime.net.pipes import kill
+from shoal.runtime.net.pipes import kill, start
 from shoal.runtime.platforms import kill_group
 from shoal.runtime.servers.consul.checks import http
 from shoal.runtime.servers.consul.command.main import execute, run
@@ -137,12 +137,13 @@ async def follow(watches: Sequence[Mapping[str, Any]], url: str, token: str) -> 
 
 async def _follow(options: Sequence[str], environment: Mapping[str, str]) -> None:
     while True:
-        process = await asyncio.create_subprocess_exec(
+        starting = asyncio.create_subprocess_exec(
             *(sys.executable, "-m", __name__, *options),
             stdin=asyncio.subprocess.PIPE,  # `main` exits when this pipe closes
             env=environment,
             start_new_session=True,
         )
+        process = await start(starting)
         try:
             code = await process.wait()
         except asyncio.CancelledError:

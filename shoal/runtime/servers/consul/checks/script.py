@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from shoal.base import timeouts
 from shoal.base.parsing.durations import SECOND, format_duration
-from shoal.runtime.net.pipes import close_pipes, kill
+from shoal.runtime.net.pipes import close_pipes, kill, start
 from shoal.runtime.servers.consul.rules.checks import (
     CRITICAL,
     PASSING,
@@ -53,13 +53,14 @@ async def execute(command: Sequence[str], tail: Tail) -> int:
     Raises:
         OSError: The program cannot be started.
     """
-    process = await asyncio.create_subprocess_exec(
+    starting = asyncio.create_subprocess_exec(
         *command,
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         start_new_session=True,
     )
+    process = await start(starting)
     reading = asyncio.create_task(_collect(process, tail))
     try:
         code = await process.wait()
