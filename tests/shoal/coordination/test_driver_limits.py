@@ -349,3 +349,26 @@ async def test_a_later_configuration_keeps_a_programs_own_limits(rig):
     async with shoal.DriverCoordinator(server, limits=None) as store:  # for a hard quota
         assert await store.execute(kv.Configure(evolve(await config_of(server), soft_quotas=False)))
     assert await limits_of(server) == ((None, 2000), 3000, False)
+
+
+@on_a_new_cluster
+async def test_a_later_configuration_keeps_only_the_kinds_of_limit_that_the_program_has(rig):
+    limits = evolve(LIMITS, quota=None)
+    async with shoal.DriverCoordinator(server := rig.servers["a"], limits=limits) as store:
+        await asyncio.sleep(1)
+        for is_soft in True, False:
+            assert await store.execute(
+                kv.Configure(kv.Config(feature_level=4, soft_quotas=is_soft))
+            )
+            assert await limits_of(server) == (None, 3000, is_soft)
+
+
+@on_followers()
+async def test_a_configuration_can_remove_the_limits_of_an_operator(rig, one):
+    config = await config_of(server := rig.servers["a"])
+    assert await one.execute(kv.Configure(evolve(config, history_bytes=5000, soft_quotas=True)))
+    async with shoal.DriverCoordinator(server) as store:
+        await asyncio.sleep(1)
+        assert await limits_of(server) == (None, 5000, True)
+        assert await store.execute(kv.Configure(config))
+    assert await limits_of(server) == (None, None, False)

@@ -15,7 +15,7 @@ from attrs import evolve
 import kvstore as kv
 from raft import sessions
 from raft.sessions.batches import join_replies
-from shoal.drivers.http import served_stream, server, transfers
+from shoal.drivers.http import changes, served_stream, server, transfers
 from tests.support.http_clients import QUICK, READ, Cluster, on_loop
 from tests.support.metrics import read
 from tests.support.raft_drivers import Total
@@ -82,6 +82,18 @@ async def test_the_format():
             (0, 200, len(body)),
             (1, 200, 0),
         ]
+
+
+@on_loop
+async def test_a_large_change_arrives_in_parts():
+    value = Random(1).randbytes(150_000)
+    async with Cluster() as cluster, connected(cluster) as peer:
+        await cluster.servers["a"].submit(kv.encode_command(kv.Put("a", value)))
+        await peer.send((1, "changes", POLL))
+        frames = [await peer.receive() for _ in range(3)]
+    assert [each[:2] for each in frames] == [[1, 206], [1, 206], [1, 200]]
+    [event], _ = changes.decode_answer(b"".join(each[2] for each in frames))
+    assert event.entry.value == value
 
 
 @on_loop

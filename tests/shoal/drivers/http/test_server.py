@@ -367,6 +367,19 @@ async def test_a_client_behind_a_tcp_balancer_leaves_a_cut_off_server(is_idle, m
 
 
 @on_loop
+async def test_an_idle_connection_to_a_cut_off_server_ends(monkeypatch):
+    monkeypatch.setattr(availability, "_OUTAGE", 0.2)
+    async with Cluster() as cluster:
+        server = cluster.servers["a"]
+        server.query = lambda data: asyncio.sleep(0, data)
+        reader, writer = await cluster.connect()
+        writer.write(head("/query", 6) + b"answer")
+        assert b"Connection: close" not in await reader.readuntil(b"answer")
+        server.why_not_ready = lambda: "no leader"
+        assert await asyncio.wait_for(read_to_end(reader), 5) == b""
+
+
+@on_loop
 async def test_a_busy_connection_to_a_cut_off_server_ends_after_its_response(monkeypatch):
     monkeypatch.setattr(availability, "_OUTAGE", 0.2)
     async with Cluster() as cluster:
