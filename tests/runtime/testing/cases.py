@@ -57,7 +57,8 @@ CASES = (
         promises.once,
         "believes that a lock guards its writes",
         "etcd-io/etcd#10811",
-        [(", if_revision=revision(last)", "")],
+        # The store would refuse a late `put`, but `execute` adds no condition on the hold.
+        [("node.put(", "node.execute(Put("), (", if_revision=revision(last)", ")")],
         seed=2,
     ),
     Case(
@@ -105,7 +106,7 @@ CASES = (
         "removes the key of its successor",
         "tikv/pd#10635",
         [(", if_revision=ours.mod_revision", "")],
-        seed=23,
+        seed=71,
     ),
     Case(
         leaders.reports,
