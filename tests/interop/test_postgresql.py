@@ -463,7 +463,7 @@ def test_a_client_keeps_three_connections_and_batches_writes(server, schema):
     connections = "SELECT count(*) FROM pg_stat_activity WHERE application_name = %s"
     asyncio.run(use())
 
-    assert server.sql(f'SELECT count(DISTINCT xmin::text) FROM "{schema}".keys') < 300
+    assert server.sql(f'SELECT sum(number) FROM "{schema}".receipts') < 100  # the batches
     until(lambda: server.sql(connections, [schema]) == 0)
 
 
