@@ -116,7 +116,11 @@ def test_a_server_exchanges_bodies_with_the_last_release(tmp_path):
     release = unpack(tmp_path / "release", more=["examples"])
     with Processes("examples.transports.over_aiohttp", tmp_path) as servers:
         servers.start("a")
-        servers.start("b", release)  # Without the third server, each commit needs both.
+        servers.start("b", release)
+        servers.start("c")  # The first election needs all three.
+        for name in "ab":
+            servers.append(name, 1)
+        servers.running.pop("c").kill()  # From now on, each commit needs both releases.
         for name in servers.roles():
             servers.append(name, 100)
             servers.append(name, 1, 3 << 20)
