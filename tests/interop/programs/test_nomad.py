@@ -62,37 +62,40 @@ plugin "raw_exec" {{
 
 MASTER = "11111111-2222-3333-4444-555555555555"
 
-JOB = {
-    "ID": "web",
-    "Name": "web",
-    "Type": "service",
-    "Datacenters": ["dc1"],
-    "TaskGroups": [
-        {
-            "Name": "web",
-            "Networks": [{"Mode": "host", "DynamicPorts": [{"Label": "http"}]}],
-            "Services": [{"Name": "web", "PortLabel": "http", "Provider": "consul"}],
-            "Tasks": [
-                {
-                    "Name": "server",
-                    "Driver": "raw_exec",
-                    "Consul": {},
-                    "Config": {
-                        "command": sys.executable,
-                        "args": ["-m", "http.server", "-d", "local", "${NOMAD_PORT_http}"],
-                    },
-                    "Templates": [
-                        {
-                            "DestPath": "local/page",
-                            "EmbeddedTmpl": '{{ key "colour" }}',
-                        }
-                    ],
-                    "Resources": {"CPU": 50, "MemoryMB": 50},
-                }
-            ],
-        }
-    ],
-}
+
+def job(port: int) -> dict[str, Any]:
+    """A port that Nomad chose could be one that another server of the tests has."""
+    return {
+        "ID": "web",
+        "Name": "web",
+        "Type": "service",
+        "Datacenters": ["dc1"],
+        "TaskGroups": [
+            {
+                "Name": "web",
+                "Networks": [{"Mode": "host", "ReservedPorts": [{"Label": "http", "Value": port}]}],
+                "Services": [{"Name": "web", "PortLabel": "http", "Provider": "consul"}],
+                "Tasks": [
+                    {
+                        "Name": "server",
+                        "Driver": "raw_exec",
+                        "Consul": {},
+                        "Config": {
+                            "command": sys.executable,
+                            "args": ["-m", "http.server", "-d", "local", "${NOMAD_PORT_http}"],
+                        },
+                        "Templates": [
+                            {
+                                "DestPath": "local/page",
+                                "EmbeddedTmpl": '{{ key "colour" }}',
+                            }
+                        ],
+                        "Resources": {"CPU": 50, "MemoryMB": 50},
+                    }
+                ],
+            }
+        ],
+    }
 
 
 def test_a_jobs_service_is_found_and_its_template_rendered(tmp_path: Path) -> None:
@@ -123,7 +126,7 @@ def test_a_jobs_service_is_found_and_its_template_rendered(tmp_path: Path) -> No
                 env=environment(tmp_path) | place,
                 check=True,
             )
-            ask(f"{url}/jobs", "PUT", {"Job": JOB})
+            ask(f"{url}/jobs", "PUT", {"Job": job(free_port())})
 
             def found() -> list[Any]:
                 services: list[Any] = ask(
