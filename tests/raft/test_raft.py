@@ -271,6 +271,15 @@ def test_a_server_records_its_last_contact_with_the_leader() -> None:
     assert (server.leader, server._leader_heard_at) == ("b", 3.5)
 
 
+def test_a_server_may_replay_its_log_unless_it_is_told_otherwise() -> None:
+    server = machine("a")
+    assert server._may_replay
+
+    server._may_replay = False
+
+    assert not server._may_replay
+
+
 def test_messages_of_no_known_kind_are_rejected() -> None:
     class Strange(TimeoutNow):
         __slots__ = ()
