@@ -113,13 +113,23 @@ def test_a_timeout_must_be_a_number(seconds):
         pass
 
 
-def test_an_interrupt_cancels_the_call_and_stops_the_object():
+@pytest.mark.timeout(60)
+def test_an_interrupt_cancels_the_call_and_stops_the_object(request):
+    def raise_once(*_):
+        if not raised:
+            raised.append(True)
+            raise KeyboardInterrupt
+
     def interrupt():
         while toy.told != ["waits"]:
             time.sleep(0.001)
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+        while not raised:  # CPython overlooks a signal that arrives just before the thread blocks.
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            time.sleep(0.01)
 
-    toy = Toy()
+    toy, raised = Toy(), []
+    before = signal.signal(signal.SIGINT, raise_once)
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, before))
     interrupting = threading.Thread(target=interrupt)
     interrupting.start()
     with pytest.raises(KeyboardInterrupt), toy:
