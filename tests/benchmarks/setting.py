@@ -13,7 +13,7 @@ from tests.support.source import ROOT
 
 PACKAGES = "PySyncObj", "aiohttp", "grpcio", "protobuf"
 GO_CLIENTS = "go.etcd.io/etcd/clientv3", "github.com/samuel/go-zookeeper/zk"
-#: The command that prints a version, and the Debian packages. Debian's Serf 0.9.4 prints 0.8.2.
+#: The command that prints a version, and the Debian packages. Debian's later Serfs print 0.8.2.
 PROGRAMS = {
     "etcd": (["etcd", "--version"], "etcd-server"),
     "Serf": (["serf", "version"], "serf"),
