@@ -1,1 +1,1 @@
-"""Network helpers that only the runtime uses: local addresses, connection limits and pipes."""
+"""Helpers that only the runtime uses: local addresses, connection limits and subprocesses."""

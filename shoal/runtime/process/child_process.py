@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.errors import describe_os_error
-from shoal.runtime.net.pipes import start
+from shoal.runtime.net.subprocesses import start
 from shoal.runtime.platforms import kill_group
 from shoal.runtime.process.exit_codes import SIGNALLED
 from shoal.runtime.process.watchdog import watchdog

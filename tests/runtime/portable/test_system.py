@@ -18,7 +18,7 @@ from shoal.base import platforms
 from shoal.disk.directory_lock import DirectoryInUse, DirectoryLock
 from shoal.disk.log_directory import SYNCS_BEFORE_ROOM, Directory
 from shoal.drivers.shared import bind
-from shoal.runtime.net.pipes import kill
+from shoal.runtime.net.subprocesses import kill
 from shoal.runtime.node import recovery
 from shoal.runtime.node.server.store_directory import replacing
 from shoal.runtime.platforms import allow_many_files

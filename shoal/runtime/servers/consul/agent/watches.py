@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from shoal.runtime.net.pipes import kill, start
+from shoal.runtime.net.subprocesses import kill, start
 from shoal.runtime.platforms import kill_group
 from shoal.runtime.servers.consul.checks import http
 from shoal.runtime.servers.consul.command.main import execute, run
