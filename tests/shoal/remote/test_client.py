@@ -161,12 +161,11 @@ def test_a_client_does_not_join_and_ends_its_waits_when_it_stops(node):
 
 
 @pytest.mark.slow
-def test_the_command_line_loads_no_server_and_keeps_a_locks_key(tmp_path, request):
-    if request.config.getoption("--uvloop"):
-        pytest.skip("`shoal kv` runs on asyncio's own loop, and uvloop lacks `process_group`")
+def test_the_command_line_loads_no_server_and_keeps_a_locks_key(tmp_path):
     heavy = "shoal.runtime.member.core", "shoal.runtime.node.core", "grpc"
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
-        command = [sys.executable, "-X", "importtime", "-m", "shoal", "kv"]
+        # `-E` keeps `--uvloop` from replacing the command's loop; uvloop lacks `process_group`.
+        command = [sys.executable, "-E", "-X", "importtime", "-m", "shoal", "kv"]
         command += ["--at", format_address(node.address), "lock", "job", "--", "true"]
         loaded = subprocess.run(command, capture_output=True, text=True, check=True).stderr.split()
         assert node.keys() == ["job"]
