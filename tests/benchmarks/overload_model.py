@@ -59,7 +59,7 @@ def simulate(scenario, seed):
     time.monotonic = lambda: LOOP.now + LOOP.spent
     time.clock_gettime = lambda _: LOOP.now
     runner.Worker, driver.Random = Worker, new_random
-    # `bench_release` also runs this on earlier releases, in which the module has another folder.
+    # `bench_release` also runs this on earlier releases, where the module is in another package.
     driver_backend = import_module("..driver_backend", shoal.DriverCoordinator.__module__)
     driver_backend.SystemRandom = raft_client.Random = new_random
     Callers.seed = seed
