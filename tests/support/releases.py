@@ -29,6 +29,7 @@ RELEASES = {
     "1.7.0": "9ca20d71",
     "1.7.1": "b721c86a",
     "2.0.0": "0a82f52c",
+    "3.0.0": "b6ce5fdf",
 }
 LAST = list(RELEASES)[-1]
 
