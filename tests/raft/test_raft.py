@@ -22,6 +22,7 @@ from raft import (
     Raft,
     Role,
     Snapshot,
+    SnapshotNeeded,
     Stored,
 )
 from raft.entries import TERM_MAX
@@ -271,13 +272,23 @@ def test_a_server_records_its_last_contact_with_the_leader() -> None:
     assert (server.leader, server._leader_heard_at) == ("b", 3.5)
 
 
-def test_a_server_may_replay_its_log_unless_it_is_told_otherwise() -> None:
-    server = machine("a")
-    assert server._may_replay
+def test_a_leader_that_may_not_replay_its_log_needs_a_snapshot_for_an_empty_member() -> None:
+    servers = Servers("a", "b", configuration=voters("a"))
+    servers.elect("a")
+    leader = servers["a"]
+    assert leader._may_replay
 
-    server._may_replay = False
+    leader._may_replay = False
+    leader.change([AddLearner("b")], servers.now)
+    servers.advance(1.0)
 
-    assert not server._may_replay
+    assert SnapshotNeeded("b") in servers.events["a"]
+    assert servers["b"].last_index == 0
+
+    leader._may_replay = True
+    servers.advance(1.0)
+
+    assert servers["b"].last_index == leader.last_index
 
 
 def test_messages_of_no_known_kind_are_rejected() -> None:
