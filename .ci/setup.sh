@@ -141,7 +141,7 @@ install_wine() {
   constrain "$work/windows.txt"
   "$python" -m pip install --quiet --no-compile --platform win_amd64 --python-version 3.11 \
     --only-binary=:all: --target "$work/windows/Lib/site-packages" '.[consul,etcd]' \
-    'cryptography<43' 'bcrypt<4.2' colorama tzdata kazoo pytest pytest-timeout
+    'cryptography<43' 'bcrypt<4.2' colorama tzdata hypothesis kazoo pytest pytest-timeout
 }
 
 # The same source, compiled by mypyc.
