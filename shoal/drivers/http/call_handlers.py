@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 _REFUSED = 422
 
 
-class Answers:
+class CallHandlers:
     """The calls of one server.
 
     Attributes:

@@ -7,7 +7,7 @@ import pytest
 
 import kvstore as kv
 from shoal.coordination.backends.backend import now_ms
-from shoal.drivers.http import offers
+from shoal.drivers.http import job_waiters
 from tests.support.http_clients import on_loop
 from tests.support.recipes import record
 from tests.support.store_clients import Servers, until
@@ -35,7 +35,7 @@ async def test_a_job_costs_one_claim_however_many_clients_are_idle(monkeypatch):
         async with store.queue("mail").take() as job:
             done.append(job.value)
 
-    monkeypatch.setattr(offers, "OFFER_TIME", 60)
+    monkeypatch.setattr(job_waiters, "OFFER_TIME", 60)
     async with Servers() as servers:
         stores, done = [await servers.store() for _ in range(8)], []
         workers = [asyncio.create_task(take(store)) for store in stores]
@@ -52,7 +52,7 @@ async def test_a_job_costs_one_claim_however_many_clients_are_idle(monkeypatch):
 
 @on_loop
 async def test_a_batch_is_shared_by_the_clients_idle_workers(monkeypatch):
-    monkeypatch.setattr(offers, "OFFER_TIME", 60)
+    monkeypatch.setattr(job_waiters, "OFFER_TIME", 60)
     async with Servers() as servers:
         first, second, third = await waiting(servers, 2, 5, 1)
 
@@ -71,7 +71,7 @@ async def test_a_job_that_its_client_does_not_claim_is_offered_to_the_next():
         await servers.submit(kv.Put("q/jobs/1", b""))
 
         assert (await first, await second) == (1, 1)
-        assert offers.OFFER_TIME <= time.monotonic() - began < 10
+        assert job_waiters.OFFER_TIME <= time.monotonic() - began < 10
 
 
 @on_loop
@@ -88,7 +88,9 @@ async def test_a_scheduled_job_is_offered_when_it_is_due_by_the_clients_clock():
 @on_loop
 async def test_a_wait_without_a_job_ends_and_leaves_nothing_at_the_server():
     async with Servers() as servers:
-        waits = offers.Offers(servers.servers["a"], servers.servers["a"]._constructed_with()[0])
+        waits = job_waiters.JobWaiters(
+            servers.servers["a"], servers.servers["a"]._constructed_with()[0]
+        )
 
         assert await asyncio.gather(*await waiting(servers, 1, timeout=0.3)) == [0]
         assert await asyncio.gather(*(waits.wait(claim(), 1, 0.05) for _ in range(2))) == [0, 0]

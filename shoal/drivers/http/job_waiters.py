@@ -43,7 +43,7 @@ class _Found(NamedTuple):
     revision: int
 
 
-class Offers:
+class JobWaiters:
     """The clients that wait at one server for a key that `ClaimFirst` can claim."""
 
     def __init__(self, server: RaftDriver[Any], replica: Replica) -> None:
