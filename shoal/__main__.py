@@ -2,7 +2,7 @@
 
 import sys
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.support.ports import free_place
 from tests.support.serve import Process, serve
 

@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.interop.conftest import StartAgent
 
 pytestmark = pytest.mark.interop

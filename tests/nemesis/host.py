@@ -37,7 +37,7 @@ def main() -> None:
     if options.directory is not None:  # before anything has got hold of the functions of `os`
         disk.record(options.folder / f"{options.name}.journal")
     if options.kind == "command":
-        from shoal.runtime.command.main import main as run  # noqa: PLC0415
+        from shoal.command.main import main as run  # noqa: PLC0415
 
         sys.exit(run(command))
     if options.kind == "server":

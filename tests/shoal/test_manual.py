@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 import shoal
-from shoal.runtime.command.main import COMMANDS
+from shoal.command.main import COMMANDS
 from tests.manual import ROOT, blocks, page
 from tests.runtime.portable.helpers import FreeAddresses, run, shoal_commands
 from tests.support.ports import free_place

@@ -160,9 +160,9 @@ for name in dir(time):
     if name.startswith(("clock_", "CLOCK_", "pthread_")):
         delattr(time, name)
 import shoal.testing, shoal.runtime.servers.etcd.serving, shoal.runtime.servers.consul.command.agent
-from shoal.runtime.command.main import COMMANDS
+from shoal.command.main import COMMANDS, module_of
 for name in COMMANDS:
-    importlib.import_module("shoal.runtime.command." + name.replace("-", "_"))
+    importlib.import_module(module_of(name))
 """
 
 

@@ -9,9 +9,9 @@ import threading
 from dataclasses import dataclass
 
 import shoal
+from shoal.base.process.run import run
 from shoal.runtime.command import serve
 from shoal.runtime.process.garbage import collect_less_often, return_large_blocks
-from shoal.runtime.process.run import run
 
 
 @dataclass

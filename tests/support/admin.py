@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.support.nodes import leads, node, where
 from tests.support.waiting import until
 

@@ -1,1 +1,1 @@
-"""The `shoal` command, with one module per subcommand."""
+"""The runtime's subcommands of `shoal`, with one module each."""

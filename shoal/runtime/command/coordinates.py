@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
+from shoal.base.process.arguments import Parser
+from shoal.base.process.terminal import Progress, table, terminal_width
 from shoal.runtime.command.demos.coordinates.study import (
     HEADS,
     PROFILES,
@@ -16,8 +18,6 @@ from shoal.runtime.command.demos.coordinates.study import (
     report,
     run,
 )
-from shoal.runtime.process.arguments import Parser
-from shoal.runtime.process.terminal import Progress, table, terminal_width
 from vivaldi.testing import Jittered, LatencyModel, Matrix, internet
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
+from shoal.base.process.arguments import Parser
+from shoal.base.process.menu import choose
 from shoal.remote.postgresql_url import DEFAULT_SCHEMA, PostgresqlUrl
 from shoal.remote.url import parse_url
-from shoal.runtime.process.arguments import Parser
-from shoal.runtime.process.menu import choose
 from shoal.runtime.remote.postgresql.schema import grant_sql, install_sql
 
 COMMANDS = {
@@ -52,8 +52,8 @@ def _print_sql(parser: Parser, arguments: Sequence[str]) -> int:
 
 
 def _mark_restored(parser: Parser, arguments: Sequence[str]) -> int:
+    from shoal.base.process.run import run  # noqa: PLC0415 - `sql` starts faster without these
     from shoal.remote.client import connect  # noqa: PLC0415
-    from shoal.runtime.process.run import run  # noqa: PLC0415 - `sql` starts faster without these
 
     about = "the postgresql:// URL that the clients use (default: $SHOAL_AT)"
     parser.add_argument("--at", default=os.environ.get("SHOAL_AT"), metavar="URL", help=about)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.base.parsing.text import read_text_file
-from shoal.runtime.process.arguments import Parser, natural
+from shoal.base.process.arguments import Parser, natural
 from shoal.runtime.visualise.film import Film, Record, Stage
 from shoal.runtime.visualise.page import page
 from shoal.runtime.visualise.records import RecordError, read_records, write_record

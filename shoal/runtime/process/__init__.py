@@ -1,1 +1,1 @@
-"""Process support for commands and servers: arguments, terminal output, signals and systemd."""
+"""Process support for servers: logs, memory and systemd."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from shoal.runtime.process.terminal import say
+from shoal.base.process.terminal import say
 
 
 @contextmanager

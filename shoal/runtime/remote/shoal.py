@@ -103,6 +103,13 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._polled = ""
         self._rng = Random(SystemRandom().getrandbits(64))
 
+    @property
+    def objects_prefix(self) -> str:
+        """The prefix of the keys that name the replicated objects in use."""
+        from shoal.runtime.node.objects.manifests import IN_USE  # noqa: PLC0415 - slow to import
+
+        return IN_USE
+
     def _running_client(self) -> StoreClient:
         self.check_running()
         assert self._connection is not None

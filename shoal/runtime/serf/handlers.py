@@ -23,7 +23,7 @@ from attrs import frozen
 
 from memberlist import MemberlistError
 from serfevents import Member, MembersChanged, QueryReceived, SerfEventsError, UserEventReceived
-from shoal.runtime.net.subprocesses import kill, start
+from shoal.base.process.subprocesses import kill, start
 from shoal.runtime.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.runtime.serf.journal import Journal
 

@@ -12,11 +12,11 @@ import pytest
 
 from memberlist import Config
 from memberlist.wire.streams import StreamLimits
+from shoal.base.process.exit_codes import run_and_report
+from shoal.base.process.terminal import Progress, table, width
+from shoal.command.main import COMMANDS, main
 from shoal.errors import CannotStart
-from shoal.runtime.command.main import COMMANDS, main
 from shoal.runtime.member import list_remote as asking
-from shoal.runtime.process.exit_codes import run_and_report
-from shoal.runtime.process.terminal import Progress, table, width
 
 pytestmark = pytest.mark.real_time
 
@@ -75,9 +75,7 @@ def test_a_usage_error_prints_one_line_and_exits_with_2(
 
 def test_help_imports_no_state_machine() -> None:
     """So it is there at once, and a command may need what others do without."""
-    question = (
-        "import shoal.runtime.command.main as m, sys; m.main(['--help']); print(*sys.modules)"
-    )
+    question = "import shoal.command.main as m, sys; m.main(['--help']); print(*sys.modules)"
     asked = subprocess.run(
         [sys.executable, "-c", question],
         env=ENVIRONMENT,
@@ -161,7 +159,7 @@ def test_cluster_and_system_errors_print_one_line(capsys: Captured) -> None:
 
 @pytest.mark.slow
 def test_consul_command_names_the_missing_extra() -> None:
-    without = "import sys; sys.modules['re2'] = None; from shoal.runtime.command.main import main; "
+    without = "import sys; sys.modules['re2'] = None; from shoal.command.main import main; "
     line = [sys.executable, "-c", f"{without}sys.exit(main(['consul', 'agent', '-dev']))"]
     ended = subprocess.run(
         line, env=ENVIRONMENT, capture_output=True, text=True, timeout=300, check=False
@@ -208,7 +206,7 @@ def test_a_table_that_never_fits_has_its_widest_column_folded() -> None:
 
 def test_slow_work_reports_its_progress(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [0.0]
-    monkeypatch.setattr("shoal.runtime.process.terminal.time.monotonic", lambda: clock[0])
+    monkeypatch.setattr("shoal.base.process.terminal.time.monotonic", lambda: clock[0])
     progress = Progress("pinging")
 
     for second in range(9):

@@ -7,14 +7,15 @@ import json
 import pytest
 
 from kvstore import Config, Configure, Create, Delete, Lock, Put, SessionOpen, Store
+from shoal.command.kv import backup
 from shoal.errors import Refused
-from shoal.runtime.command.kv import backup
 
 pytestmark = pytest.mark.real_time
 
 
 class Local:
     url = "shoal://local"
+    objects_prefix = "\0objects/"
 
     def __init__(self):
         self.store = Store()

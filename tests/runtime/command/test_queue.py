@@ -7,7 +7,7 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -16,8 +16,8 @@ VALUES = [b"\xff\x1b[2J", b"two", b"three"]
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.runtime.process.run.PROGRESS_DELAY", 60)
-    monkeypatch.setattr("shoal.runtime.command.queue.actions.PAGE", 2)
+    monkeypatch.setattr("shoal.base.process.run.PROGRESS_DELAY", 60)
+    monkeypatch.setattr("shoal.command.queue.actions.PAGE", 2)
     monkeypatch.setenv("COLUMNS", "200")
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
         monkeypatch.setenv("SHOAL_AT", f"127.0.0.1:{node.address[1]}")
@@ -68,7 +68,7 @@ def test_dead_jobs_are_listed(dead, run):
 
 @pytest.mark.parametrize(("columns", "widest"), [(None, 210), (80, 80)])
 def test_long_errors_and_values_are_shortened(node, run, monkeypatch, columns, widest):
-    monkeypatch.setattr("shoal.runtime.command.queue.actions.terminal_width", lambda: columns)
+    monkeypatch.setattr("shoal.command.queue.actions.terminal_width", lambda: columns)
     queue, error = node.queue("mail", ttl=60), "no such user " * 70
     ids = queue.put_many([b"\xff" * 1000] * 2)
     for _ in ids:

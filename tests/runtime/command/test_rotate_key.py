@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 import shoal
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.support.admin import cluster, is_ready
 from tests.support.nodes import node, play, where
 from tests.support.ports import free_place

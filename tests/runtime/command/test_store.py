@@ -19,8 +19,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from shoal.command.main import main
 from shoal.coordination.backends.lease import MARGIN
-from shoal.runtime.command.main import main
 from tests.support.ports import free_place
 from tests.support.serve import ENVIRONMENT, SHOAL, TIMEOUT, Process, serve
 
@@ -42,7 +42,7 @@ def at(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
 @pytest.fixture(autouse=True)
 def _nothing_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands in this process say nothing of waiting, however busy the machine is."""
-    monkeypatch.setattr("shoal.runtime.process.run.PROGRESS_DELAY", TIMEOUT)
+    monkeypatch.setattr("shoal.base.process.run.PROGRESS_DELAY", TIMEOUT)
 
 
 # --- keys ------------------------------------------------------------------------------------
@@ -52,7 +52,7 @@ def _nothing_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
 LISTING = """
 import atexit, sys
 atexit.register(lambda: print(*sys.modules, file=sys.stderr))
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 sys.exit(main(sys.argv[1:]))
 """
 
@@ -269,7 +269,7 @@ def test_a_command_must_end_before_a_lost_lock_passes_on(
     at: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     supervise = AsyncMock(return_value=0)
-    monkeypatch.setattr("shoal.runtime.command.kv.actions.supervise", supervise)
+    monkeypatch.setattr("shoal.command.kv.actions.supervise", supervise)
 
     assert main(["kv", "lock", "job", "--ttl=8", *at, "true"]) == 0
     assert 0 < supervise.call_args.args[2] < MARGIN * 8

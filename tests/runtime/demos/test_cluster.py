@@ -24,9 +24,9 @@ from memberlist import (
     Memberlist,
     SendDatagram,
 )
+from shoal.command.main import main
 from shoal.runtime.command.demos.cluster.freezable import Freezable
 from shoal.runtime.command.demos.cluster.serf_protocol import SerfGuest
-from shoal.runtime.command.main import main
 from tests.support.hosts import Running
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

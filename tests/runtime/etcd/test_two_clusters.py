@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 import shoal.etcd
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.support.etcd.gateway import get, post
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from shoal.runtime.command.main import main
+from shoal.base.process.arguments import Parser
+from shoal.command.main import main
 from shoal.runtime.command.serve import add_flags
 from shoal.runtime.node.server.metrics import estimate_memory
-from shoal.runtime.process.arguments import Parser
 from tests.manual import blocks
 from tests.support.ports import free_place
 from tests.support.processes import stop

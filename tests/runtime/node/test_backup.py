@@ -17,7 +17,7 @@ import pytest
 
 import shoal
 from raft import Configuration, Snapshot
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from shoal.runtime.node.admin import backups
 from shoal.runtime.node.admin.backup_file import read_backup
 from shoal.runtime.node.admin.errors import TryAgain
@@ -126,8 +126,8 @@ def test_a_backup_streams_through_pipes_and_shows_progress_on_a_terminal(tmp_pat
             await one.put("key", b"value")
             primary, terminal = pty.openpty()
             program = (
-                "import sys, shoal.runtime.process.terminal as t; t.PROGRESS_DELAY = 0;"
-                "from shoal.runtime.command.main import main; sys.exit(main())"
+                "import sys, shoal.base.process.terminal as t; t.PROGRESS_DELAY = 0;"
+                "from shoal.command.main import main; sys.exit(main())"
             )
             words = [sys.executable, "-c", program, "store", "backup", "-", "--at", where(one)]
             data = await asyncio.to_thread(subprocess.check_output, words, stderr=terminal)

@@ -13,8 +13,8 @@ import pytest
 
 import shoal
 from shoal import Node
+from shoal.command.main import main
 from shoal.disk.log_directory import Directory
-from shoal.runtime.command.main import main
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play as play_simulated
 from shoal.testing.sim.fault_plan import KINDS, Fault, FaultKind, Start

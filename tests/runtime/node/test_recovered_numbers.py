@@ -18,7 +18,7 @@ import shoal
 import shoal.consul.testing
 import shoal.etcd.testing
 import shoal.zookeeper.testing
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from shoal.runtime.node.revisions import MARGIN, above_lost_numbers
 from shoal.runtime.servers.etcd.snapshots.restoring import prepare, read_prepared
 from tests.runtime.etcd.client import Client, pb

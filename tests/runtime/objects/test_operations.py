@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import shoal
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.runtime.objects.shop import eventually, server
 from tests.support.admin import _no_signal_handlers, store  # noqa: F401
 from tests.support.nodes import play

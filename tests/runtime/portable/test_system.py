@@ -15,14 +15,14 @@ import shoal.testing
 from serfevents.records import Clock
 from serfevents.snapshots.snapshot import SIZE_MIN
 from shoal.base import platforms
+from shoal.base.process.run import run
+from shoal.base.process.subprocesses import kill
 from shoal.disk.directory_lock import DirectoryInUse, DirectoryLock
 from shoal.disk.log_directory import SYNCS_BEFORE_ROOM, Directory
 from shoal.drivers.shared import bind
-from shoal.runtime.net.subprocesses import kill
 from shoal.runtime.node import recovery
 from shoal.runtime.node.server.store_directory import replacing
 from shoal.runtime.platforms import allow_many_files
-from shoal.runtime.process.run import run
 from shoal.runtime.serf import files
 from shoal.runtime.serf.journal import Journal
 from shoal.runtime.serf.snapshots import SnapshotFile

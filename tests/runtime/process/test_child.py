@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.runtime.process import child_process as child
-from shoal.runtime.process import watchdog
-from shoal.runtime.process.child_process import supervise
+from shoal.base.process import child_process as child
+from shoal.base.process import watchdog
+from shoal.base.process.child_process import supervise
 from shoal.runtime.serf.handlers import run_script
 from shoal.runtime.servers.consul.checks import script as script_check
 from tests.support.waiting import until as eventually
@@ -123,7 +123,7 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
 @pytest.mark.slow
 def test_a_command_reads_from_the_parents_terminal() -> None:
     script = (
-        "import asyncio, os; from shoal.runtime.process.child_process import supervise;"
+        "import asyncio, os; from shoal.base.process.child_process import supervise;"
         "line = ['sh', '-c', 'read word; echo got $word; exit 5'];"
         "code = asyncio.run(supervise(line, os.environ));"
         "print('code', code, input())"
@@ -198,7 +198,7 @@ def test_a_cancellation_during_the_start_ends_the_commands_children(name, tmp_pa
 
 WRAPPER = """
 import asyncio, os, sys
-from shoal.runtime.process.child_process import supervise
+from shoal.base.process.child_process import supervise
 asyncio.run(supervise(["sh", "-c", sys.argv[1]], os.environ, float(sys.argv[2])))
 """
 

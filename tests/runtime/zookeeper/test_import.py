@@ -12,8 +12,8 @@ from random import Random
 import pytest
 
 import shoal.zookeeper
+from shoal.command.main import main
 from shoal.errors import CannotStart
-from shoal.runtime.command.main import main
 from shoal.runtime.servers.zookeeper.originals.files import (
     NotReadable,
     find_files,

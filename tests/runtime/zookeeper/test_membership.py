@@ -10,7 +10,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from shoal.runtime.servers.zookeeper.wire.requests import Op
 from tests.runtime.zookeeper.raw import (
     Client,

@@ -11,7 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
-from shoal.runtime.command.main import main
+from shoal.command.main import main
 from tests.interop.servers import ZooKeeper
 from tests.support.ports import free_port
 

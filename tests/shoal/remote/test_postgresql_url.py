@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 import shoal
+from shoal.command.main import main
 from shoal.remote.url import parse_url
-from shoal.runtime.command.main import main
 
 
 @pytest.mark.parametrize(

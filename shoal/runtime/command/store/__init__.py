@@ -5,8 +5,8 @@ from __future__ import annotations
 import importlib
 from collections.abc import Sequence
 
-from shoal.runtime.process.arguments import Parser
-from shoal.runtime.process.menu import choose
+from shoal.base.process.arguments import Parser
+from shoal.base.process.menu import choose
 
 #: For each command, its module in this package and its summary. The module has a function with the
 #: command's name, which takes a `Parser` and the arguments, and returns the exit code.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from shoal.base.process.arguments import Parser
 from shoal.runtime.node import recovery
-from shoal.runtime.process.arguments import Parser
 
 
 def show(parser: Parser, arguments: Sequence[str]) -> int:

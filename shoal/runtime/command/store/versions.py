@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.base.parsing.text import printable
+from shoal.base.process.arguments import Parser
+from shoal.base.process.terminal import table, terminal_width
 from shoal.runtime.command.store.connection import add_cluster, operate
 from shoal.runtime.node.admin.client import AdminClient
 from shoal.runtime.node.admin.messages import LEADER, HoldVersions, Overview
 from shoal.runtime.node.state.replica import STORE
-from shoal.runtime.process.arguments import Parser
-from shoal.runtime.process.terminal import table, terminal_width
 
 
 def versions(parser: Parser, arguments: Sequence[str]) -> int:

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from shoal import __version__
+from shoal.base.process.run import run
 from shoal.errors import CannotStart
 from shoal.runtime.platforms import allow_many_files
 from shoal.runtime.process.garbage import collect_less_often
 from shoal.runtime.process.logs import printed_log
-from shoal.runtime.process.run import run
 from shoal.runtime.process.systemd import notify
 from shoal.runtime.servers.common.restarts import serve
 from shoal.runtime.servers.etcd.configuration.flags import (

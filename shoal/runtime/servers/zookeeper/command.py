@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from shoal.base.net.addresses import format_address
+from shoal.base.process.run import run
 from shoal.runtime.platforms import allow_many_files
 from shoal.runtime.process.garbage import collect_less_often
 from shoal.runtime.process.logs import printed_log
-from shoal.runtime.process.run import run
 from shoal.runtime.servers.common.restarts import serve
 from shoal.runtime.servers.zookeeper.originals.importing import import_directory
 from shoal.runtime.servers.zookeeper.serving import Server

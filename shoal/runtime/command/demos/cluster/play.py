@@ -13,11 +13,11 @@ from attrs import frozen
 from memberlist import Address
 from shoal.base.net.addresses import format_address
 from shoal.base.platforms import add_signal_handler, remove_signal_handler
+from shoal.base.process.terminal import table, terminal_width
 from shoal.errors import reduce_error
 from shoal.runtime.command.demos.cluster.member import NEVER, Member
 from shoal.runtime.command.demos.cluster.serf_protocol import SERF_VERSIONS
 from shoal.runtime.command.demos.cluster.timeline import Timeline
-from shoal.runtime.process.terminal import table, terminal_width
 from shoal.runtime.serf.settings import PROFILES
 
 #: The pause between two steps in seconds, so that the user can follow the output.

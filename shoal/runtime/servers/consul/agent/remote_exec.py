@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from shoal.base import timeouts
-from shoal.runtime.net.subprocesses import close_pipes, kill, start
+from shoal.base.process.subprocesses import close_pipes, kill, start
 from shoal.runtime.servers.consul.agent.state_client import StateClient
 from shoal.runtime.servers.consul.errors import ConsulError
 from shoal.runtime.servers.consul.state import keys

@@ -17,8 +17,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from shoal.runtime.net.subprocesses import kill, start
-from shoal.runtime.platforms import kill_group
+from shoal.base.process.platforms import kill_group
+from shoal.base.process.subprocesses import kill, start
 from shoal.runtime.servers.consul.checks import http
 from shoal.runtime.servers.consul.command.main import execute, run
 from shoal.runtime.servers.consul.command.watch import COMMAND

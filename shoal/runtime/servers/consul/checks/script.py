@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from shoal.base import timeouts
 from shoal.base.parsing.durations import SECOND, format_duration
-from shoal.runtime.net.subprocesses import close_pipes, kill, start
+from shoal.base.process.subprocesses import close_pipes, kill, start
 from shoal.runtime.servers.consul.rules.checks import (
     CRITICAL,
     PASSING,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.base.parsing.text import printable
-from shoal.runtime.process.terminal import width
+from shoal.base.process.terminal import width
 
 
 def columns(rows: Sequence[Sequence[str]]) -> str:

@@ -6,7 +6,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from shoal.base.parsing.text import printable
-from shoal.runtime.process.terminal import table, terminal_width
+from shoal.base.process.terminal import table, terminal_width
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

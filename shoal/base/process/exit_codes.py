@@ -7,8 +7,8 @@ import sys
 from collections.abc import Callable
 
 from shoal.base.parsing.text import printable
+from shoal.base.process.platforms import configure_streams
 from shoal.errors import ShoalError, Unreachable, describe_os_error
-from shoal.runtime.platforms import configure_streams
 
 #: The exit code after a signal is this value plus the signal number, as in a shell.
 SIGNALLED = 128

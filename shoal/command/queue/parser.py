@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from shoal.runtime.command.kv.parser import add_store, command_first, read_credentials
-from shoal.runtime.process.arguments import Parser, count, utf8
-from shoal.runtime.process.menu import choose
+from shoal.base.process.arguments import Parser, count, utf8
+from shoal.base.process.menu import choose
+from shoal.command.kv.parser import add_store, command_first, read_credentials
 
 COMMANDS = {
     "show": "count the ready, taken, delayed and dead jobs",
@@ -29,7 +29,7 @@ def main(arguments: Sequence[str], program: str) -> int:
             parser.error("pass either the IDs of dead jobs or --all")
         try:
             options.credentials = read_credentials(options)
-            from shoal.runtime.command.queue.actions import prepare  # noqa: PLC0415 - `--help` stays fast
+            from shoal.command.queue.actions import prepare  # noqa: PLC0415 - `--help` stays fast
 
             return prepare(name, options)()
         except argparse.ArgumentTypeError as error:

@@ -1,5 +1,5 @@
 """`shoal kv`: use the store of a running cluster from the shell."""
 
-from shoal.runtime.command.kv.parser import main
+from shoal.command.kv.parser import main
 
 __all__ = ["main"]

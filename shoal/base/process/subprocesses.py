@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from shoal.runtime.platforms import kill_group
+from shoal.base.process.platforms import kill_group
 
 
 async def kill(process: asyncio.subprocess.Process) -> None:

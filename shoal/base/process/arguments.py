@@ -10,8 +10,8 @@ from typing import Any, Final, NoReturn
 from memberlist import Address, parse_address
 from shoal.base.parsing.arguments import read_keys
 from shoal.base.parsing.text import parse_key
-from shoal.runtime.process.redaction import redact
-from shoal.runtime.process.terminal import columns
+from shoal.base.process.redaction import redact
+from shoal.base.process.terminal import columns
 
 _URL_DELIMITERS: Final = frozenset("@?#")
 

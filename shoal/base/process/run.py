@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from shoal.base.platforms import add_signal_handler, run_server, signals
-from shoal.runtime.platforms import is_pollable_pipe
-from shoal.runtime.process.exit_codes import SIGNALLED
-from shoal.runtime.process.terminal import PROGRESS_DELAY
+from shoal.base.process.exit_codes import SIGNALLED
+from shoal.base.process.platforms import is_pollable_pipe
+from shoal.base.process.terminal import PROGRESS_DELAY
 
 
 def run(work: Coroutine[Any, Any, int]) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
-from shoal.runtime.process.redaction import redact
+from shoal.base.process.redaction import redact
 
 
 def choose(

@@ -15,11 +15,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
+from shoal.base.process.exit_codes import SIGNALLED
+from shoal.base.process.platforms import kill_group
+from shoal.base.process.subprocesses import start
+from shoal.base.process.watchdog import watchdog
 from shoal.errors import describe_os_error
-from shoal.runtime.net.subprocesses import start
-from shoal.runtime.platforms import kill_group
-from shoal.runtime.process.exit_codes import SIGNALLED
-from shoal.runtime.process.watchdog import watchdog
 
 #: Seconds that a command has to exit after SIGTERM or SIGINT, before it receives SIGKILL.
 GRACE = 5.0

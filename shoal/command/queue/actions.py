@@ -14,13 +14,13 @@ from typing import Final
 from attrs import asdict
 
 from shoal.base.parsing.text import printable
+from shoal.base.process.run import report_if_slow
+from shoal.base.process.terminal import table, terminal_width, width
+from shoal.command.kv.actions import Work, with_store
+from shoal.command.kv.output import shown
 from shoal.coordination.queues.keys import QueueKeys
 from shoal.coordination.queues.queue import DeadJob, Queue
 from shoal.remote.client import Client
-from shoal.runtime.command.kv.actions import Work, with_store
-from shoal.runtime.command.kv.output import shown
-from shoal.runtime.process.run import report_if_slow
-from shoal.runtime.process.terminal import table, terminal_width, width
 
 #: The number of dead jobs that are read at a time.
 PAGE: Final = 100

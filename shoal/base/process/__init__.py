@@ -1,0 +1,1 @@
+"""What commands share: arguments, terminal output, exit codes, signals and child processes."""
