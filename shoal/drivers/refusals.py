@@ -19,7 +19,7 @@ _CAUSES_MAX: Final = 8
 _MAY_RETRY: Final = "retry_persistent_connection"
 
 
-def is_unsent(error: BaseException) -> bool:
+def failed_before_sending(error: BaseException) -> bool:
     """Return whether `error`, or the exception that it wraps, shows that nothing was sent."""
     for depth in range(_CAUSES_MAX):
         frames = [frame for frame, _ in walk_tb(error.__traceback__)]

@@ -24,6 +24,6 @@ class HttpsFactory:
     """Creates the backend, which needs aiohttp. `shoal.testing` replaces this class."""
 
     def create(self, url: Url, options: Options) -> RemoteStore:
-        from shoal.remote.https import HttpServers  # noqa: PLC0415
+        from shoal.remote.http_backend import HttpBackend  # noqa: PLC0415
 
-        return HttpServers(url, options)
+        return HttpBackend(url, options)

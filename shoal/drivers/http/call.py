@@ -18,20 +18,20 @@ class Carrier(Protocol):
 
     part_at: float
 
-    def cancel(self, call: Call) -> None: ...
+    def cancel(self, call: HttpCall) -> None: ...
 
 
-class Errand:
+class PostTask:
     """The carrier of a call that is posted, or waits for a stream."""
 
     task: asyncio.Task[None]
     part_at = -inf
 
-    def cancel(self, _: Call) -> None:
+    def cancel(self, _: HttpCall) -> None:
         self.task.cancel()
 
 
-class Call:
+class HttpCall:
     """A request. It needs no task of its own, and several calls can share a `waiter`.
 
     Attributes:

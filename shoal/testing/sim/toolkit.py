@@ -19,7 +19,7 @@ from shoal.coordination.errors import OutcomeUnknown
 from shoal.drivers import RaftDriver, TcpTransport
 from shoal.drivers.http import serve_clients
 from shoal.remote.base import Options
-from shoal.remote.https import HttpServers
+from shoal.remote.http_backend import HttpBackend
 from shoal.remote.url import Url
 from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.nodes import HEARTBEATS, TIMEOUT_MAX, loses_watch
@@ -63,7 +63,7 @@ class ToolkitCluster(HostedStore):
         return list(store.range("").keys)
 
 
-class SimulatedHttpServers(HttpServers):
+class SimulatedHttpBackend(HttpBackend):
     """The client. Its calls are traced, and can trigger faults.
 
     A URL that names a host of the program leads there, and any other to a `ToolkitCluster`.

@@ -46,9 +46,9 @@ def directory_prefix(process: int) -> str:
 
 class _SimulatedHttps(HttpsFactory):
     def create(self, url: Url, options: Options) -> RemoteStore:
-        from shoal.testing.sim.toolkit import SimulatedHttpServers  # noqa: PLC0415 - needs aiohttp
+        from shoal.testing.sim.toolkit import SimulatedHttpBackend  # noqa: PLC0415 - needs aiohttp
 
-        return SimulatedHttpServers(url, options)
+        return SimulatedHttpBackend(url, options)
 
 
 class World:

@@ -10,7 +10,7 @@ import pytest
 
 from raft.sessions import CommandFailed
 from shoal.drivers import RaftClient
-from shoal.drivers.refusals import is_unsent
+from shoal.drivers.refusals import failed_before_sending
 from tests.support.loops import on_both_loops
 from tests.support.raft_drivers import alone, virtual
 
@@ -82,8 +82,8 @@ def test_a_refused_connection_is_unsent_also_if_the_caller_wraps_its_error(run, 
             return await error_of((await library(peers))(peers.closed, method))
 
     error = run(main())
-    assert is_unsent(error)
-    assert is_unsent(caused_by(caused_by(error)))
+    assert failed_before_sending(error)
+    assert failed_before_sending(caused_by(caused_by(error)))
 
 
 @libraries
@@ -99,7 +99,7 @@ def test_a_name_whose_addresses_all_refuse_is_unsent(library):
             return await error_of((await library(peers))(f"http://localhost:{peers.port}/"))
 
     hosts = []
-    assert is_unsent(asyncio.run(main()))
+    assert failed_before_sending(asyncio.run(main()))
     assert hosts
 
 
@@ -113,7 +113,11 @@ def test_a_refusal_after_a_redirect_proves_nothing(library, status):
 
     error, requests = asyncio.run(main())
     assert isinstance(error, httpx.ConnectError | aiohttp.ClientConnectorError)
-    assert (requests, is_unsent(error), is_unsent(caused_by(error))) == (1, False, False)
+    assert (requests, failed_before_sending(error), failed_before_sending(caused_by(error))) == (
+        1,
+        False,
+        False,
+    )
 
 
 @libraries
@@ -122,7 +126,7 @@ def test_a_lost_connection_proves_nothing(library):
         async with Peers() as peers:
             return await error_of((await library(peers))(await peers.serve(b"")))
 
-    assert not is_unsent(asyncio.run(main()))
+    assert not failed_before_sending(asyncio.run(main()))
 
 
 def test_a_refusal_after_aiohttps_own_retry_proves_nothing():
@@ -133,7 +137,11 @@ def test_a_refusal_after_aiohttps_own_retry_proves_nothing():
             return await error_of(request(url, "PUT")), peers.requests
 
     error, requests = asyncio.run(main())
-    assert (type(error), requests, is_unsent(error)) == (aiohttp.ClientConnectorError, 2, False)
+    assert (type(error), requests, failed_before_sending(error)) == (
+        aiohttp.ClientConnectorError,
+        2,
+        False,
+    )
 
 
 async def retrying_middleware(peers):
@@ -163,7 +171,7 @@ def test_a_refusal_after_a_plugins_retry_proves_nothing(library):
 
     error, requests = asyncio.run(main())
     assert isinstance(error, httpx.ConnectError | aiohttp.ClientConnectorError)
-    assert (requests, is_unsent(error)) == (1, False)
+    assert (requests, failed_before_sending(error)) == (1, False)
 
 
 async def traced_by(peers, hook):
@@ -198,7 +206,7 @@ def test_the_refusal_of_a_hooks_own_request_proves_nothing(client, response, lib
 
     error, requests = asyncio.run(main())
     assert isinstance(error, httpx.ConnectError | aiohttp.ClientConnectorError)
-    assert (requests, is_unsent(error)) == (1, False)
+    assert (requests, failed_before_sending(error)) == (1, False)
 
 
 def test_the_connection_attempts_of_httpxs_retries_are_unsent():
@@ -207,7 +215,7 @@ def test_the_connection_attempts_of_httpxs_retries_are_unsent():
             transport = httpx.AsyncHTTPTransport(verify=False, retries=1)
             return await error_of((await peers.httpx(transport=transport))(peers.closed))
 
-    assert is_unsent(asyncio.run(main()))
+    assert failed_before_sending(asyncio.run(main()))
 
 
 def test_with_another_client_only_a_direct_cause_counts():
@@ -215,7 +223,7 @@ def test_with_another_client_only_a_direct_cause_counts():
     handled.__context__, cycle.__cause__ = refusal, cycle
     errors = refusal, caused_by(refusal), caused_by(caused_by(refusal)), handled, cycle
 
-    assert list(map(is_unsent, errors)) == [True, True, False, False, False]
+    assert list(map(failed_before_sending, errors)) == [True, True, False, False, False]
 
 
 @pytest.mark.slow

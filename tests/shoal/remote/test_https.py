@@ -10,7 +10,7 @@ import shoal
 import shoal.sync
 from raft.sessions import CommandFailed
 from raft.statemachine import Extended
-from shoal.remote import https
+from shoal.remote import http_backend
 from shoal.remote.base import MissingExtra
 from tests.support.http_clients import on_loop
 from tests.support.recipes import record
@@ -57,7 +57,7 @@ def test_invalid_arguments_are_refused_at_once(url, options, message):
 
 
 def test_a_missing_extra_is_named(monkeypatch):
-    monkeypatch.setitem(sys.modules, "shoal.remote.https", None)
+    monkeypatch.setitem(sys.modules, "shoal.remote.http_backend", None)
 
     with pytest.raises(MissingExtra, match="the extra http"):
         shoal.connect("http://a")
@@ -281,8 +281,8 @@ async def test_a_watch_does_not_continue_in_an_unrelated_cluster():
 @pytest.mark.parametrize("has_coordinator", [False, True])
 @on_loop
 async def test_a_client_sweeps_unless_its_server_has_a_coordinator(monkeypatch, has_coordinator):
-    monkeypatch.setattr(https, "_FIRST_SWEEP", 0.05)
-    monkeypatch.setattr(https, "_SWEEP_INTERVAL", 0.05)
+    monkeypatch.setattr(http_backend, "_FIRST_SWEEP", 0.05)
+    monkeypatch.setattr(http_backend, "_SWEEP_INTERVAL", 0.05)
     async with Servers() as servers:
         if has_coordinator:
             await servers.enter_async_context(shoal.DriverCoordinator(servers.servers["a"]))

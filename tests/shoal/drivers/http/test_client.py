@@ -153,7 +153,7 @@ async def test_after_a_slow_handshake_a_slow_command_is_not_repeated(tmp_path):
         real, cluster.servers["a"].execute = cluster.servers["a"].execute, execute
         url = await cluster.relay(lambda: asyncio.sleep(0.7, "a"))
         client = await cluster.client([url], retry_timeout=1)
-        with patch.object(client._caller, "start", wraps=client._caller.start) as start:
+        with patch.object(client._streams, "start", wraps=client._streams.start) as start:
             assert visits(await client.submit(COUNT)) == 1
         assert start.call_count == 2
 

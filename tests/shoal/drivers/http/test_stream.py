@@ -15,9 +15,10 @@ from aiohttp import web
 import kvstore as kv
 from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver
-from shoal.drivers.http import HttpClient, availability, caller, serve_clients, server, stream
+from shoal.drivers.http import HttpClient, availability, serve_clients, server, stream
 from shoal.drivers.http.frames import CLUSTER_HEADER
 from shoal.drivers.http.store_client import StoreClient
+from shoal.drivers.http.streams import Streams
 from tests.support.http_clients import (
     COUNT,
     HOST,
@@ -116,7 +117,7 @@ async def test_large_results_that_exceed_the_sessions_memory_all_arrive(has_stre
 @on_loop
 async def test_a_request_starts_no_copy_while_its_response_arrives(method, has_stream, monkeypatch):
     if not has_stream:
-        monkeypatch.setattr(caller.Caller, "_await_stream", lambda *_: asyncio.sleep(0))
+        monkeypatch.setattr(Streams, "_await_stream", lambda *_: asyncio.sleep(0))
     async with Cluster() as cluster, Link(cluster.ports["a"], rate=400_000) as link:
         for key in "abc":
             await put(cluster.servers["a"], f"data/{key}", bytes(300_000))
@@ -182,7 +183,7 @@ async def test_forgotten_connections_cost_one_timeout(method, has_streams):
         urls |= every
         await asyncio.sleep(0.6)
         nat.forget()
-        with patch.object(client._caller, "start", wraps=client._caller.start) as start:
+        with patch.object(client._streams, "start", wraps=client._streams.start) as start:
             await getattr(client, method)(READ)
         assert start.call_count == 2
 
@@ -332,7 +333,7 @@ async def test_a_replaced_cluster_is_dialled_slowly_and_named():
         async with store_client([url], request_timeout=2) as client:
             await client.query(READ)
             link.target = old.ports["a"]
-            client._main.caller._streams[url].retire("it has stopped")
+            client._main.streams._latest[url].retire("it has stopped")
             errors = await asyncio.gather(*(failure(client.query(READ)) for _ in range(20)))
         assert all("a restore has replaced" in str(each) for each in errors)
         assert link.opened < 10
@@ -519,7 +520,7 @@ async def test_eager_tasks_work():
 async def test_a_stream_whose_task_is_cancelled_is_replaced():
     async with Cluster() as cluster, store_client(cluster.urls.values()) as client:
         await client.query(READ)
-        [reader] = client._main.caller._readers
+        [reader] = client._main.streams._readers
         reader.cancel()
         await until(lambda: not streams(cluster), timeout=5)
         assert visits(await client.submit(COUNT)) == 1

@@ -19,7 +19,7 @@ import aiohttp
 from raft.sessions.lineage import Clusters
 from shoal.base import timeouts
 from shoal.drivers.http.bodies import TooLarge
-from shoal.drivers.http.call import Call, Errand
+from shoal.drivers.http.call import HttpCall, PostTask
 from shoal.drivers.http.frames import (
     CLUSTER_HEADER,
     EXECUTE,
@@ -45,7 +45,7 @@ _REPLACED: Final = "a restore has replaced this server's cluster"
 _DOWN: Final = (502, 503, 504)
 
 
-class Caller:
+class Streams:
     """Makes the calls of one client.
 
     Args:
@@ -71,18 +71,20 @@ class Caller:
         self.on_move: Callable[[], object] = self.leave_other_clusters
         self._retry_timeout, self._on_result_part = retry_timeout, on_result_part
         # These three are by URL.
-        self._streams: dict[str, Stream] = {}  # the latest
+        self._latest: dict[str, Stream] = {}
         self._openings: dict[str, asyncio.Task[Stream | None]] = {}
         self._offered: dict[str, float] = {}  # from when a stream may be tried
-        self._tasks: set[asyncio.Task[Any]] = set()  # errands and openings
+        self._tasks: set[asyncio.Task[Any]] = set()  # carriers and openings
         self._readers: dict[asyncio.Task[None], asyncio.Transport] = {}  # also of retired streams
         self._context: object = None
         self._look_at = -inf
         self._silent_since = inf  # the first call since one has ended
 
-    def start(self, name: str, kind: str, data: bytes, seconds: float, wait: float = 0.0) -> Call:
+    def start(
+        self, name: str, kind: str, data: bytes, seconds: float, wait: float = 0.0
+    ) -> HttpCall:
         """Begin a call whose caller waits for `seconds`. A server may hold a poll for `wait`."""
-        call, now, url = Call(name, kind, data), time.monotonic(), self.pool.address(name)
+        call, now, url = HttpCall(name, kind, data), time.monotonic(), self.pool.address(name)
         self.traffic += len(data)
         if now >= self._look_at:
             self._look_at_files(now)
@@ -90,16 +92,16 @@ class Caller:
             self._replace_idle()
         if not wait and self._silent_since == inf:
             self._silent_since = now
-        stream = self._streams.get(url)
+        stream = self._latest.get(url)
         if stream is not None and len(data) <= SMALL and stream.is_usable(now):
             if self._admits(stream, call):
                 stream.start(call, now)
         else:
-            call.carrier = errand = Errand()
-            errand.task = self._spawn(self._carry(call, errand, url, connection_wait(seconds)))
+            call.carrier = carrier = PostTask()
+            carrier.task = self._spawn(self._carry(call, carrier, url, connection_wait(seconds)))
         return call
 
-    def response(self, call: Call) -> Response:
+    def response(self, call: HttpCall) -> Response:
         """Return the response of a call that has ended, or raise its error."""
         self._silent_since, outcome, call.outcome = inf, call.outcome, None
         if isinstance(outcome, Exception):
@@ -122,7 +124,7 @@ class Caller:
 
     def leave_other_clusters(self) -> None:
         """End the polls that a cluster from before a move would keep waiting."""
-        for stream in self._streams.values():
+        for stream in self._latest.values():
             if self.clusters.is_other(stream.greeting.lineage):
                 stream.retire("the client has moved to another cluster")
 
@@ -136,14 +138,14 @@ class Caller:
     def _look_at_files(self, now: float) -> None:
         before, self._context, self._look_at = self._context, self.pool.tls(), now + _FILES_AGAIN
         if self._context is not before:
-            for stream in self._streams.values():
+            for stream in self._latest.values():
                 stream.retire("the certificate has changed")
 
     def _replace_idle(self) -> None:
         """A NAT that has forgotten one idle connection has forgotten them all."""
         before, self._silent_since = self._silent_since - self._retry_timeout, inf
         self.pool.distrust_idle(before)
-        for stream in self._streams.values():
+        for stream in self._latest.values():
             if stream.heard_at < before:
                 stream.doubt()
 
@@ -157,7 +159,7 @@ class Caller:
             self._openings[url].cancel()
             self.pool.trust(name, stream.transport)
 
-    def _admits(self, stream: Stream, call: Call) -> bool:
+    def _admits(self, stream: Stream, call: HttpCall) -> bool:
         """Return whether the stream's server may get the call, or else end the call."""
         greeting = stream.greeting
         if self.needs_store and not greeting.is_store:
@@ -175,7 +177,7 @@ class Caller:
         task.add_done_callback(self._tasks.remove)
         return task
 
-    async def _carry(self, call: Call, errand: Errand, url: str, seconds: float) -> None:
+    async def _carry(self, call: HttpCall, carrier: PostTask, url: str, seconds: float) -> None:
         is_small = len(call.data) <= SMALL
         try:
             stream = None
@@ -186,13 +188,13 @@ class Caller:
             if stream is not None and is_small:
                 stream.start(call, time.monotonic())
             else:
-                call.end(await self._post(call, errand, url, seconds))
+                call.end(await self._post(call, carrier, url, seconds))
         except (aiohttp.ClientError, OSError, TooLarge) as error:
             call.end(error)
 
-    async def _post(self, call: Call, errand: Errand, url: str, seconds: float) -> Response:
+    async def _post(self, call: HttpCall, carrier: PostTask, url: str, seconds: float) -> Response:
         def on_part(size: int) -> None:
-            errand.part_at = time.monotonic()
+            carrier.part_at = time.monotonic()
             if size > SMALL:
                 self._on_part(call)
 
@@ -203,14 +205,14 @@ class Caller:
             self._offered.setdefault(url, -inf)
         return Response(status, body, from_header(cluster or ""))
 
-    def _on_part(self, call: Call) -> None:
+    def _on_part(self, call: HttpCall) -> None:
         self._silent_since, self.traffic = inf, self.traffic + SMALL
         if call.kind == EXECUTE:
             self._on_result_part()
 
     async def _await_stream(self, name: str, url: str, seconds: float) -> Stream | None:
         """Return a server's stream, or None to post. All calls wait for one handshake."""
-        if (stream := self._streams.get(url)) is not None and stream.is_usable(time.monotonic()):
+        if (stream := self._latest.get(url)) is not None and stream.is_usable(time.monotonic()):
             return stream
         if (opening := self._openings.get(url)) is None or opening.done():
             opening = self._openings[url] = self._spawn(self._open(name, url))
@@ -240,9 +242,9 @@ class Caller:
             self._offered.pop(url, None)  # A proxy may hold the handshake, and pass a POST.
             raise
         self._forget_unlisted()
-        if (doubted := self._streams.get(url)) is not None:
+        if (doubted := self._latest.get(url)) is not None:
             doubted.retire("the server was silent")
-        self._streams[url] = stream
+        self._latest[url] = stream
         return stream
 
     async def _greeted_stream(self, name: str, url: str) -> Stream:
@@ -258,8 +260,8 @@ class Caller:
     def _forget_unlisted(self) -> None:
         """The user may replace the servers any number of times."""
         listed = self.pool.addresses()
-        for url in {*self._offered, *self._openings, *self._streams} - listed:
+        for url in {*self._offered, *self._openings, *self._latest} - listed:
             self._offered.pop(url, None)
             self._openings.pop(url, None)
-            if (stream := self._streams.pop(url, None)) is not None:
+            if (stream := self._latest.pop(url, None)) is not None:
                 stream.retire("the server is no longer listed")
