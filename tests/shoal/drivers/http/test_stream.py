@@ -13,11 +13,12 @@ import pytest
 from aiohttp import web
 
 import kvstore as kv
+from raft.sessions.lineage import Clusters
 from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver
 from shoal.drivers.http import HttpClient, availability, serve_clients, server, stream
 from shoal.drivers.http.frames import CLUSTER_HEADER
-from shoal.drivers.http.store_client import StoreClient
+from shoal.drivers.http.store_session import StoreSession
 from shoal.drivers.http.streams import Streams
 from tests.support.http_clients import (
     COUNT,
@@ -59,9 +60,9 @@ async def streaming(cluster, urls=None, **options):
 
 
 @asynccontextmanager
-async def store_client(urls, on_move=int, **options):
+async def store_session(urls, on_move=int, clusters=None, **options):
     options = {"tls": None, "plaintext": "tls" not in options, "request_timeout": 10} | options
-    client = StoreClient(list(urls), on_move=on_move, **options)
+    client = StoreSession(clusters or Clusters(), on_move, urls=list(urls), **options)
     try:
         yield client
     finally:
@@ -98,7 +99,7 @@ def test_a_client_posts_once_and_then_streams_on_the_same_connection(run, tmp_pa
 @on_loop
 async def test_large_results_that_exceed_the_sessions_memory_all_arrive(has_stream, monkeypatch):
     if not has_stream:
-        monkeypatch.setattr(caller, "SMALL", -1)
+        monkeypatch.setattr("shoal.drivers.http.streams.SMALL", -1)
     async with Cluster() as cluster:
         client = await cluster.client(request_timeout=60, retry_timeout=30)
         await put(cluster.servers["a"], "image", image := bytes(300_000))
@@ -194,7 +195,7 @@ async def test_a_poll_leaves_a_silent_connection_but_not_a_quiet_one(monkeypatch
     async with (
         Cluster() as cluster,
         Link(cluster.ports["a"]) as link,
-        store_client([cluster.url(await link.open())]) as client,
+        store_session([cluster.url(await link.open())]) as client,
     ):
         poll = asyncio.create_task(client.changes(POLL, 60))
         await asyncio.sleep(1.5)
@@ -246,7 +247,7 @@ async def test_a_long_idle_stream_is_replaced(monkeypatch):
 
 @on_loop
 async def test_a_busy_client_uses_its_renewed_certificate(tmp_path, monkeypatch):
-    monkeypatch.setattr(caller, "_FILES_AGAIN", 0)
+    monkeypatch.setattr("shoal.drivers.http.streams._FILES_AGAIN", 0)
     async with Cluster(tmp_path) as cluster, Link(cluster.ports["a"]) as link:
         client = await streaming(cluster, [cluster.url(await link.open())])
         cluster.issue("client", days=2)
@@ -258,14 +259,14 @@ async def test_a_busy_client_uses_its_renewed_certificate(tmp_path, monkeypatch)
 async def test_a_refused_certificate_is_named_for_a_stream(tmp_path):
     async with Cluster(tmp_path) as cluster:
         tls = cluster.issue("client", days=-0.5)
-        async with store_client(cluster.urls.values(), request_timeout=2, **tls) as client:
+        async with store_session(cluster.urls.values(), request_timeout=2, **tls) as client:
             assert "CERTIFICATE_EXPIRED" in str(await failure(client.query(READ)))
 
 
 @on_loop
 async def test_a_stop_answers_the_calls_in_flight_and_waits_for_no_poll(monkeypatch):
     monkeypatch.setattr(server, "_GRACE", 20)
-    async with Cluster() as cluster, store_client(cluster.urls.values()) as client:
+    async with Cluster() as cluster, store_session(cluster.urls.values()) as client:
         cluster.servers["a"].query = lambda data: asyncio.sleep(0.3, data)
         poll = asyncio.create_task(client.changes(POLL, 60))
         queries = [asyncio.create_task(client.query(b"?")) for _ in range(17)]
@@ -285,7 +286,7 @@ async def test_a_cut_off_server_ends_its_streams_and_refuses_polls(monkeypatch):
         cluster.cut.add("a")
         await until(lambda: cluster.servers["a"].leader is None)
         await asyncio.sleep(0.3)
-        async with store_client([cluster.urls["a"]], request_timeout=1.5) as watcher:
+        async with store_session([cluster.urls["a"]], request_timeout=1.5) as watcher:
             assert "HTTP status 503" in str(await failure(watcher.changes(POLL, 0)))
         error = await failure(client.submit(COUNT))
         assert error.code == "timeout"
@@ -315,7 +316,7 @@ async def restored(old):
 @on_loop
 async def test_a_client_never_returns_to_a_replaced_cluster(first, then, has_stream, monkeypatch):
     if not has_stream:
-        monkeypatch.setattr(caller, "SMALL", -1)
+        monkeypatch.setattr("shoal.drivers.http.streams.SMALL", -1)
     async with Cluster() as old, restored(old.servers["a"]) as (_, port):
         client = await old.client(urls := {"one": old.urls["a"]}, request_timeout=1)
         await client.submit(COUNT)
@@ -330,10 +331,10 @@ async def test_a_client_never_returns_to_a_replaced_cluster(first, then, has_str
 async def test_a_replaced_cluster_is_dialled_slowly_and_named():
     async with Cluster() as old, restored(old.servers["a"]) as (_, port), Link(port) as link:
         url = old.url(await link.open())
-        async with store_client([url], request_timeout=2) as client:
+        async with store_session([url], request_timeout=2) as client:
             await client.query(READ)
             link.target = old.ports["a"]
-            client._main.streams._latest[url].retire("it has stopped")
+            client._streams._latest[url].retire("it has stopped")
             errors = await asyncio.gather(*(failure(client.query(READ)) for _ in range(20)))
         assert all("a restore has replaced" in str(each) for each in errors)
         assert link.opened < 10
@@ -341,32 +342,37 @@ async def test_a_replaced_cluster_is_dialled_slowly_and_named():
 
 @on_loop
 async def test_a_move_is_reported_once_and_ends_the_polls_at_the_old_cluster():
-    moves = []
+    def on_move():
+        moves.append(1)
+        client.leave_other_clusters()
+
+    moves, clusters = [], Clusters()
     async with AsyncExitStack() as stack:
         old = await stack.enter_async_context(Cluster())
         new, port = await stack.enter_async_context(restored(old.servers["a"]))
         link = await stack.enter_async_context(Link(old.ports["a"]))
         url = old.url(await link.open())
-        client = await stack.enter_async_context(store_client([url], lambda: moves.append(1)))
+        client = await stack.enter_async_context(store_session([url], on_move, clusters))
+        other = await stack.enter_async_context(store_session([url], on_move, clusters))
         await client.query(READ)
         poll = asyncio.create_task(client.changes(POLL, 60))
         await until(lambda: gauge(old.servers["a"], "client_polls"))
-        assert (client.moves, client.is_swept) == (0, False)
+        assert (clusters.moves, client.is_swept) == (0, False)
         link.target = port
-        await client.renew(COUNT)
-        assert (client.moves, moves) == (1, [1])
+        await other.submit(COUNT)
+        assert (clusters.moves, moves) == (1, [1])
         await put(new, "quiet", b"new")
         answer = await asyncio.wait_for(poll, 5)
         assert answer is None or b"new" in answer
         assert visits(await client.query(READ, stale=True)) == 1
-        assert (client.moves, client.current) == (1, url)
+        assert (clusters.moves, client.current) == (1, url)
 
 
 @on_loop
 async def test_a_store_client_refuses_another_application_before_it_sends():
     async with (
         Cluster(make=Total) as cluster,
-        store_client(cluster.urls.values(), request_timeout=1) as client,
+        store_session(cluster.urls.values(), request_timeout=1) as client,
     ):
         for data in READ, READ, bytes(100_000):
             assert "not a `kvstore.Replica`" in str(await failure(client.query(data)))
@@ -429,7 +435,7 @@ async def test_without_a_stream_a_client_posts_and_a_store_client_names_the_caus
         tries = len(paths)
         assert visits(await client.submit(COUNT)) == 1
         assert len(paths) == tries > 0
-        async with store_client([url], request_timeout=0.5) as other:
+        async with store_session([url], request_timeout=0.5) as other:
             assert cause in str(await failure(other.query(READ)))
         assert set(paths) == {"/execute"}
 
@@ -442,12 +448,12 @@ async def test_a_handshake_that_hangs_leads_back_to_posts(is_upgraded, monkeypat
             await web.WebSocketResponse().prepare(request)
         await hang()
 
-    monkeypatch.setattr(caller, "PAUSE_MAX", 0)
+    monkeypatch.setattr("shoal.drivers.http.streams.PAUSE_MAX", 0)
     async with Cluster() as cluster, other_server(proxy(cluster, on_get)) as url:
         client = await streaming(cluster, [url], retry_timeout=0.2)
         for _ in range(3):
             await client.submit(COUNT)
-        async with store_client([url], request_timeout=0.3) as other:
+        async with store_session([url], request_timeout=0.3) as other:
             assert "still connecting" in str(await failure(other.query(READ)))
 
 
@@ -470,7 +476,7 @@ async def test_a_malformed_response_ends_only_its_stream(frames, monkeypatch):
 
     monkeypatch.setattr(stream, "RESPONSE_MAX", 1000)
     responses = iter([frames, [[1, 206, b"ri"], [1, 200, b"ght"]]])
-    async with other_server(handle) as url, store_client([url]) as client:
+    async with other_server(handle) as url, store_session([url]) as client:
         assert await client.query(READ) == b"right"
 
 
@@ -481,7 +487,7 @@ async def test_a_stream_that_ends_with_its_greeting_gets_no_call():
 
     leaving = msgpack.packb([*msgpack.unpackb(GREETING), [0, 503, b"stopping"]])
     scripts = iter([[leaving], [GREETING, msgpack.packb([[1, 200, b"right"]])]])
-    async with other_server(handle) as url, store_client([url]) as client:
+    async with other_server(handle) as url, store_session([url]) as client:
         assert await client.query(READ) == b"right"
 
 
@@ -510,7 +516,7 @@ async def test_the_streams_of_servers_that_are_no_longer_listed_end():
 @on_loop
 async def test_eager_tasks_work():
     asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
-    async with Cluster() as cluster, store_client(cluster.urls.values()) as client:
+    async with Cluster() as cluster, store_session(cluster.urls.values()) as client:
         cluster.servers["a"].query = AsyncMock(return_value=b"at once")
         assert visits(await client.submit(COUNT)) == 1
         assert [await client.query(READ) for _ in range(3)] == [b"at once"] * 3
@@ -518,9 +524,9 @@ async def test_eager_tasks_work():
 
 @on_loop
 async def test_a_stream_whose_task_is_cancelled_is_replaced():
-    async with Cluster() as cluster, store_client(cluster.urls.values()) as client:
+    async with Cluster() as cluster, store_session(cluster.urls.values()) as client:
         await client.query(READ)
-        [reader] = client._main.streams._readers
+        [reader] = client._streams._readers
         reader.cancel()
         await until(lambda: not streams(cluster), timeout=5)
         assert visits(await client.submit(COUNT)) == 1
@@ -528,14 +534,13 @@ async def test_a_stream_whose_task_is_cancelled_is_replaced():
 
 @on_loop
 async def test_a_forked_child_cannot_use_the_client_and_leaves_the_parents_stream_alone():
-    async with Cluster() as cluster, store_client(cluster.urls.values()) as client:
+    async with Cluster() as cluster, store_session(cluster.urls.values()) as client:
         await client.submit(COUNT)
-        await client.renew(READ)
         inherited = client.changes(POLL, 60)
         inherited.send(None)
         await until(lambda: gauge(cluster.servers["a"], "client_polls"))
         with patch.object(os, "getpid", return_value=0):
-            for request in client.submit, client.renew, client.query:
+            for request in client.submit, client.query:
                 with pytest.raises(RuntimeError, match="another event loop or process"):
                     await request(COUNT)
             inherited.close()  # as the garbage collector does

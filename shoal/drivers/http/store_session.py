@@ -1,0 +1,81 @@
+"""The transport of `shoal.connect("https://...")`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from math import inf
+from typing import Any, Final
+
+from raft.sessions.lineage import Clusters
+from shoal.drivers.http.client import HttpClient
+from shoal.drivers.http.frames import CHANGES, LOCKOUT, LOST, PEEK, QUERY, UNKNOWN, Response
+
+#: Seconds for which a client that has met a server of 3.0 makes only the calls of 3.0.
+_GATHER_AGAIN: Final = 60.0
+
+
+class StoreSession(HttpClient):
+    """A Raft session with its own streams. It uses only servers that run a `kvstore.Replica`.
+
+    Its methods raise `raft.sessions.CommandFailed`.
+
+    Args:
+        clusters: What the client knows about restores. Its sessions share that.
+        on_move: Called after a move to another cluster, before any result of that is returned.
+        options: The arguments of `HttpClient`.
+    """
+
+    def __init__(self, clusters: Clusters, on_move: Callable[[], object], **options: Any) -> None:
+        self._clusters = clusters
+        super().__init__(**options)
+        self._streams.needs_store, self._streams.on_move = True, on_move
+        self._gathers_from = -inf
+
+    @property
+    def gathers(self) -> bool:
+        """Whether to try the calls that a server of 3.0 does not know."""
+        return time.monotonic() >= self._gathers_from
+
+    @property
+    def is_swept(self) -> bool:
+        """Whether the server that was last used has a `DriverCoordinator`."""
+        return self._streams.is_swept
+
+    @property
+    def traffic(self) -> int:
+        """About how many bytes the requests and the responses have had."""
+        return self._streams.traffic
+
+    @property
+    def current(self) -> str | None:
+        """The URL of the server that last responded."""
+        return self._pool.current
+
+    def leave_other_clusters(self) -> None:
+        """End the polls that a cluster from before a move would keep waiting."""
+        self._streams.leave_other_clusters()
+
+    async def query(self, query: bytes, *, stale: bool = False) -> bytes:
+        return (await self._ask(PEEK if stale else QUERY, query)).body
+
+    async def lockout(self, command: bytes) -> str | None:
+        """Return why a command would lock the store's administrators out, or None."""
+        return (await self._ask(LOCKOUT, command)).body.decode(errors="replace") or None
+
+    async def changes(self, request: bytes, timeout: float) -> bytes | None:
+        """Return the answer to a poll, or None if the changes are no longer kept."""
+        response = await self._ask(CHANGES, request, timeout)
+        return None if response.status == LOST else response.body
+
+    async def gathered(self, kind: str, request: bytes) -> bytes | None:
+        """Return the answer to `confirm` or `renew`, or None if the server lacks that call."""
+        response = await self._ask(kind, request)
+        if response.status != UNKNOWN:
+            return response.body
+        self._gathers_from = time.monotonic() + _GATHER_AGAIN
+        return None
+
+    async def _ask(self, kind: str, data: bytes, wait: float = 0.0) -> Response:
+        self._own_loop()
+        return await self._queries.run(kind, data, wait)
