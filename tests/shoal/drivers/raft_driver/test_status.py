@@ -8,7 +8,7 @@ import kvstore as kv
 from raft import Config, SnapshotDamaged
 from raft.statemachine import Extended, Settings
 from shoal.drivers.raft_common.log_messages import ServerLog
-from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, alone, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, alone, value, virtual
 
 
 class Digested(Total):
@@ -72,6 +72,18 @@ async def test_the_leader_reports_a_follower_that_rejects_its_snapshot(cluster):
         await asyncio.sleep(10)
 
         assert f"{follower!r} cannot catch up" in "".join(servers[leader].status().problems)
+
+
+@virtual
+async def test_each_server_counts_the_reads_of_its_own_callers(cluster):
+    async with Servers() as servers:
+        leader, follower, _ = await servers.form()
+        server = servers[follower]
+        await server.submit(b"1")
+        await asyncio.gather(server.query(b"1"), server.read(value), server.read(value, stale=True))
+
+        assert "\nshoal_raft_reads_total 3\n" in server.metrics()
+        assert "\nshoal_raft_reads_total 0\n" in servers[leader].metrics()
 
 
 def test_a_damaged_snapshot_is_logged(caplog):
