@@ -37,16 +37,17 @@ class HttpCall:
     Attributes:
         outcome: The response or the error, once the call has ended. A `ConnectionRefusedError`
             means that the server has not received the request.
+        wait: The seconds for which a server may hold a poll.
         waiter: A future that the end of the call completes.
         number: Its number on a stream.
     """
 
-    __slots__ = ("carrier", "data", "kind", "name", "number", "outcome", "waiter")
+    __slots__ = ("carrier", "data", "kind", "name", "number", "outcome", "wait", "waiter")
     carrier: Carrier
     number: int
 
-    def __init__(self, name: str, kind: str, data: bytes) -> None:
-        self.name, self.kind, self.data = name, kind, data
+    def __init__(self, name: str, kind: str, data: bytes, wait: float) -> None:
+        self.name, self.kind, self.data, self.wait = name, kind, data, wait
         self.outcome: Response | Exception | None = None
         self.waiter: asyncio.Future[None] | None = None
 

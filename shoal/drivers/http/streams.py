@@ -84,7 +84,7 @@ class Streams:
         self, name: str, kind: str, data: bytes, seconds: float, wait: float = 0.0
     ) -> HttpCall:
         """Begin a call whose caller waits for `seconds`. A server may hold a poll for `wait`."""
-        call, now, url = HttpCall(name, kind, data), time.monotonic(), self.pool.address(name)
+        call, now, url = HttpCall(name, kind, data, wait), time.monotonic(), self.pool.address(name)
         self.traffic += len(data)
         if now >= self._look_at:
             self._look_at_files(now)
