@@ -23,7 +23,7 @@ def config_of(server: Server) -> Config:
         raise TypeError(
             f"server must be a RaftDriver or a GroupsDriver, not {type(server).__name__}"
         )
-    return server._constructed_with()[1]
+    return server._constructed_with()[1]  # noqa: SLF001
 
 
 def reassembly_bytes_max(config: Config) -> int:

@@ -67,7 +67,7 @@ class Draft:
         self._time = time
         self._extended_types = extended_types
         # The zxid is the transaction's index, or its revision if `Config.counted_from` is set.
-        self._zxid = store._settled_state.newest + 1
+        self._zxid = store._settled_state.newest + 1  # noqa: SLF001
         # The nodes as stored before the transaction, and the new state of each changed node.
         self._before: dict[str, Node | None] = {}
         self._after: dict[str, Node | None] = {}

@@ -37,7 +37,7 @@ class Expiry:
         # The sequence number up to which changes were recorded, or None if all nodes must be
         # checked.
         is_empty = not expiring(store)
-        self._noticed = store._settled_state.tree.history.sequence if is_empty else None
+        self._noticed = store._settled_state.tree.history.sequence if is_empty else None  # noqa: SLF001
         self._suspects: set[str] = set()
         # A heap of (time, path): each TTL node expires after that time unless its data is set.
         self._deadlines: list[tuple[int, str]] = []
@@ -51,7 +51,7 @@ class Expiry:
         changes = applied.changes
         if self._noticed is None or not changes:
             return
-        end = self._store._settled_state.tree.history.sequence - later
+        end = self._store._settled_state.tree.history.sequence - later  # noqa: SLF001
         self._noticed = end if self._noticed == end - len(changes) else None
         for change in changes:
             key = change[CHANGED_KEY]
@@ -75,7 +75,7 @@ class Expiry:
 
         If the result is True, the caller should call `due` to get the expired znodes.
         """
-        if self._noticed != self._store._settled_state.tree.history.sequence or self._suspects:
+        if self._noticed != self._store._settled_state.tree.history.sequence or self._suspects:  # noqa: SLF001
             return True
         return bool(self._deadlines) and self._deadlines[0][0] < time
 
@@ -93,7 +93,7 @@ class Expiry:
 
     def finding(self, time: int, limit: int | None = None) -> Steps[list[str]]:
         """Like `due`, but yield between short steps. The store must not change meanwhile."""
-        state = self._store._settled_state
+        state = self._store._settled_state  # noqa: SLF001
         if self._noticed != state.tree.history.sequence:
             self._noticed = state.tree.history.sequence
             self._suspects = set(expiring(self._store))

@@ -206,7 +206,7 @@ def read_node(store: Store, path: str) -> Node | None:
 
     Complexity: O(log n), plus O(children) for a node more than 30 levels deep.
     """
-    record = store._settled_state.tree.records.get(path)
+    record = store._settled_state.tree.records.get(path)  # noqa: SLF001
     if record is None or not is_path(path):
         return None
     stat, lasts = _metadata(store, record)
@@ -218,7 +218,7 @@ def _metadata(store: Store, record: Record) -> tuple[Stat, int]:
 
     The lifetime is `CONTAINER`, a TTL in milliseconds, or 0 for no expiry.
     """
-    tree = store._settled_state.tree
+    tree = store._settled_state.tree  # noqa: SLF001
     records = tree.records
     path, value, flags, czxid, mzxid, _, lock_and_ttl, _, _ = record
     birth = records.get(_birth(path))
@@ -273,13 +273,13 @@ def had_children(store: Store, path: str) -> bool:
 def has_children(store: Store, path: str) -> bool:
     """Return whether a node has a child. Complexity: O(log n)."""
     first = children_prefix(path) + "\1"
-    return bool(store._settled_state.tree.keys.between(first, prefix_end(first[:-1]), 1))
+    return bool(store._settled_state.tree.keys.between(first, prefix_end(first[:-1]), 1))  # noqa: SLF001
 
 
 def children(store: Store, path: str) -> tuple[str, ...]:
     """Return the names of a znode's children, in sorted order."""
     prefix = children_prefix(path)
-    keys = store._settled_state.tree.keys.between(prefix, prefix_end(prefix))
+    keys = store._settled_state.tree.keys.between(prefix, prefix_end(prefix))  # noqa: SLF001
     return tuple([key[len(prefix) :] for key in keys if key != prefix])
 
 
@@ -298,7 +298,7 @@ def ephemerals(store: Store, session: int) -> tuple[str, ...]:
 
 def expiring(store: Store) -> tuple[str, ...]:
     """Return the paths of all container znodes and TTL znodes, in sorted order."""
-    keys = store._settled_state.tree.keys.between(f"{EXPIRING}/", prefix_end(f"{EXPIRING}/"))
+    keys = store._settled_state.tree.keys.between(f"{EXPIRING}/", prefix_end(f"{EXPIRING}/"))  # noqa: SLF001
     return tuple([key[len(EXPIRING) :] for key in keys])
 
 
@@ -328,7 +328,7 @@ def data_update(
 
     Return None if the node is absent or its version does not match `version`.
     """
-    state = store._settled_state
+    state = store._settled_state  # noqa: SLF001
     old = state.tree.records.get(path)
     if old is None or not is_path(path) or (version != ANY_VERSION and version != _version(old)):
         return None

@@ -46,7 +46,7 @@ class Usage:
         cached totals up to date, call `notice` after each command that the store applies.
         Otherwise, the subtree is scanned again after the store changes.
         """
-        end = self._store._settled_state.tree.history.sequence
+        end = self._store._settled_state.tree.history.sequence  # noqa: SLF001
         if self._noticed != end:
             self._noticed = end
             self._found.clear()
@@ -62,7 +62,7 @@ class Usage:
         changes = applied.changes
         if not changes or not self._found:
             return
-        end = self._store._settled_state.tree.history.sequence - later
+        end = self._store._settled_state.tree.history.sequence - later  # noqa: SLF001
         if self._noticed != end - len(changes):
             return  # other code has changed nodes: `of` will recount
         self._noticed = end

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -10,7 +9,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from raft.sessions.batches import for_whole_reply
-from raft.statemachine import Extended, FailureCode
+from raft.statemachine import FailureCode
 from shoal.drivers.http.availability import Availability
 from shoal.drivers.http.frames import (
     CHANGES,
@@ -30,6 +29,7 @@ from shoal.drivers.http.gathering import Gatherer, Group, Member, Work
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.drivers.raft_driver.internals import Internals
 
 if TYPE_CHECKING:
     from kvstore.store import Store
@@ -50,11 +50,8 @@ class CallHandlers:
     ) -> None:
         self._server, self._availability, self._answer_max = server, availability, answer_max
         self._log = log
-        self.clients = server._clients  # noqa: SLF001
-        application = server._constructed_with()[0]
-        base = application.base if isinstance(application, Extended) else application
-        module = sys.modules.get("kvstore.replica")  # Other applications need no kvstore.
-        self._replica = base if module and isinstance(base, module.Replica) else None
+        internals = Internals(server)
+        self.clients, self._replica = internals.clients, internals.replica
         self._polls: Polls | None = None
         self._gatherers: dict[str, tuple[Gatherer, Callable[[bytes], tuple[Any, float]]]] = {}
         if self._replica is not None:

@@ -7,17 +7,15 @@ claim and a few local reads, however many workers are idle.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final
 
-from kvstore.applying.claims import free_keys
 from kvstore.commands import ClaimFirst
-from kvstore.entry import MOD_REVISION
 from kvstore.keys import prefix_end
-from kvstore.lanes import UNTIL_MAX, common_prefix, lanes
+from kvstore.lanes import common_prefix
 from kvstore.replica import Replica
+from kvstore.replica_queries import FreeKeys, Version, find_free_keys
 from kvstore.watches.values import UNRESTRICTED, WatchSpec
 from shoal.base import timeouts
 from shoal.drivers.raft_driver.driver import RaftDriver
@@ -28,19 +26,11 @@ OFFER_TIME: Final = 1.0
 #: The most jobs that one answer offers.
 _OFFERS_MAX: Final = 256
 
-_Version: TypeAlias = tuple[str, int]  # a key, and its `mod_revision`
-
 
 class _Line:
     def __init__(self) -> None:
         self.turn, self.length = asyncio.Lock(), 0
-        self.offered: dict[_Version, float] = {}  # each with the end of its offer
-
-
-class _Found(NamedTuple):
-    jobs: Sequence[_Version]
-    next_due: float  # the milliseconds of the first job that is scheduled for later
-    revision: int
+        self.offered: dict[Version, float] = {}  # each with the end of its offer
 
 
 class JobWaiters:
@@ -72,31 +62,20 @@ class JobWaiters:
             now = clock()
             line.offered = {job: end for job, end in line.offered.items() if end > now}
             found = await self._look(command, (now - epoch) * 1000, workers, set(line.offered))
-            if found.jobs:
-                line.offered.update(dict.fromkeys(found.jobs, clock() + OFFER_TIME))
-                return len(found.jobs)
+            if found.versions:
+                line.offered.update(dict.fromkeys(found.versions, clock() + OFFER_TIME))
+                return len(found.versions)
             due = min([epoch + found.next_due / 1000 + 0.001, *line.offered.values()])
             with suppress(TimeoutError):
                 async with timeouts.timeout_at(None if due == inf else due):
                     await self._await_change(common_prefix(command), found.revision)
 
     async def _look(
-        self, command: ClaimFirst, until: float, limit: int, offered: set[_Version]
-    ) -> _Found:
-        def look(_: object) -> _Found:
-            store, jobs, next_due = self._replica.store, list[_Version](), inf
-            for lane in lanes(command, UNTIL_MAX):
-                for key in free_keys(store._settled_state, lane, command.claims):
-                    if len(jobs) >= limit or lane.time(key) > until:
-                        next_due = lane.time(key)
-                        break
-                    if (
-                        job := (key, store._settled_state.tree.records[key][MOD_REVISION])
-                    ) not in offered:
-                        jobs.append(job)
-            return _Found(jobs, next_due, store.revision)
-
-        return await self._server.read(look, stale=True)
+        self, command: ClaimFirst, until: float, limit: int, offered: set[Version]
+    ) -> FreeKeys:
+        return await self._server.read(
+            lambda _: find_free_keys(self._replica, command, until, limit, offered), stale=True
+        )
 
     async def _await_change(self, prefix: str, after: int) -> None:
         spec = WatchSpec(

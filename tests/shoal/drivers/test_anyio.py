@@ -15,6 +15,7 @@ from shoal.base import timeouts
 from shoal.disk import LogDirectory
 from shoal.drivers import CallTransport, GossipDiscovery, GroupsDriver, RaftClient, RaftDriver
 from shoal.drivers.asyncio_driver import Driver
+from shoal.drivers.raft_driver.internals import Internals
 from tests.support.hosts import Toy
 from tests.support.loops import on_both_loops
 from tests.support.raft_drivers import NAMES, Disk, Total, alone, idle, value, virtual
@@ -185,7 +186,7 @@ async def test_a_stop_with_a_hung_disk_ends_in_bounded_time(cluster, caplog):
     async def hang(server):
         await server.ready()
         disk.delay = 100
-        server._start_command(b"1").add_done_callback(asyncio.Future.exception)
+        Internals(server).start_command(b"1").add_done_callback(asyncio.Future.exception)
         await asyncio.sleep(0.1)
 
     disk, start = Disk(), time.monotonic()

@@ -135,7 +135,7 @@ class ClaimWaiters:
 
     def _assign(self, group: _Group) -> tuple[dict[int, int], float]:
         """Return how many workers each client should wake, and when to check again."""
-        state, now, waiters = self._replica.store._settled_state, self._loop.time(), group.waiters
+        state, now, waiters = self._replica.store._settled_state, self._loop.time(), group.waiters  # noqa: SLF001
         earlier, group.offers = group.offers, {}
         woken: Counter[int] = Counter()
         due, overdue = inf, 0

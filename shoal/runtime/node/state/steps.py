@@ -28,7 +28,7 @@ class _Step:
     """The limits of a step that begins with the entry at `index`."""
 
     def __init__(self, store: Store, index: int) -> None:
-        self._state = state = store._settled_state
+        self._state = state = store._settled_state  # noqa: SLF001
         self._index_max = index + ENTRIES_MAX
         self._applied_max = state.applied + ENTRIES_MAX  # an entry may hold many commands
         self._sequence_max = state.tree.history.sequence + CHANGES_MAX
@@ -105,7 +105,7 @@ class StepwiseApplier:
 
 def contents(store: Store) -> list[object]:
     """Return references that keep most of a store's memory, so that `releasing` can free it."""
-    tree = store._settled_state.tree
+    tree = store._settled_state.tree  # noqa: SLF001
     return [*tree.history.changes, *tree.records.values()]
 
 

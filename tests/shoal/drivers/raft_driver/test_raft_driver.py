@@ -20,6 +20,7 @@ from raft.statemachine import FailureCode, Settings
 from raft.wal import StreamingStorage
 from shoal.disk import Directory, LogDirectory
 from shoal.drivers import RequestError
+from shoal.drivers.raft_driver.internals import Internals
 from tests.support.raft_drivers import (
     NAMES,
     Disk,
@@ -816,15 +817,16 @@ async def test_send_may_raise_but_not_return_a_coroutine(cluster, caplog):
 @virtual
 async def test_a_withdrawn_command_ends_without_a_cancellation(cluster):
     async with alone(application := Total()) as server:
-        assert server._constructed_with()[0] is application
+        internals = Internals(server)
+        assert (internals.base, internals.replica) == (application, None)
         await server.submit(b"0")
-        first, unsent = server._start_command(b"1"), server._start_command(b"10")
-        assert server._withdraw_command(unsent)
+        first, unsent = internals.start_command(b"1"), internals.start_command(b"10")
+        assert internals.withdraw_command(unsent)
         assert await failure(unsent) == (FailureCode.CANCELLED, False)
         assert await first == b"1"
 
         application.delay = 1
-        sent = server._start_command(b"100")
+        sent = internals.start_command(b"100")
         await asyncio.sleep(0.5)
-        assert not server._withdraw_command(sent)
+        assert not internals.withdraw_command(sent)
         assert await sent == b"101"

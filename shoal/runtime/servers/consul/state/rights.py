@@ -101,7 +101,7 @@ class Rights:
         full.
         """
         if store is not self._store:  # `_settled_state` would complete a large deletion
-            self._rows = store._settled_state.tree.records
+            self._rows = store._settled_state.tree.records  # noqa: SLF001
         elif self._rows.get(_CHANGED) is self._changed and len(self._known) < _CACHE_MAX:
             return  # each change creates a new row
         self._store, self._changed = store, self._rows.get(_CHANGED)

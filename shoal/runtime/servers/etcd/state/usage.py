@@ -60,21 +60,21 @@ class Usage:
 
     def _compute(self) -> int:
         self.update()
-        state = self._etcd.store._settled_state
+        state = self._etcd.store._settled_state  # noqa: SLF001
         kept = state.tree.history.first_after(self._etcd.compacted_revision) - self._first
         history = self._superseded[-1] - self._superseded[max(kept, 0)]
         return EMPTY + self._live + history + OVERHEAD * len(state.sessions.table)
 
     def updating(self) -> Iterator[None]:
         """Do most of the work of `update` in short steps."""
-        state = self._etcd.store._settled_state
+        state = self._etcd.store._settled_state  # noqa: SLF001
         while state.tree.history.sequence - self._first - len(self._superseded) > state.slice_size:
             self.update(state.slice_size)
             yield
 
     def recounting(self, store: Store) -> Steps[None]:
         """Measure `store`, which must not change meanwhile, and then track it."""
-        tree, size = store._settled_state.tree, 8 * store._settled_state.slice_size
+        tree, size = store._settled_state.tree, 8 * store._settled_state.slice_size  # noqa: SLF001
         first, totals, live = tree.history.floor_sequence, array("q", [0]), 0
         for changes in slices(tree.history.since(first), size):
             _add(totals, changes)
@@ -93,7 +93,7 @@ class Usage:
         changes, and the next call must then recount all keys.
         """
         store = self._etcd.store
-        history = store._settled_state.tree.history
+        history = store._settled_state.tree.history  # noqa: SLF001
         if store is not self._store or self._first + len(self._superseded) <= history.freed:
             complete(self.recounting(store))
         totals = self._superseded

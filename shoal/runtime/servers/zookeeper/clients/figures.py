@@ -57,7 +57,7 @@ class Figures:
     def _count(self) -> tuple[int, int, int]:
         copy = self.sessions.copy
         owned = sum(
-            map(copy.store._settled_state.sessions.key_count, map(session_id, copy.passwords))
+            map(copy.store._settled_state.sessions.key_count, map(session_id, copy.passwords))  # noqa: SLF001
         )
         return *copy.zookeeper.usage.of("/"), owned // 2  # a znode has two such keys
 

@@ -73,7 +73,7 @@ def load(store: Store, lists: AccessLists, rows: Iterable[Row]) -> int:
     """
     operations: list[Operation] = []
     acls: dict[str, tuple[Entry, ...]] = {}
-    zxid = store._settled_state.newest + 1
+    zxid = store._settled_state.newest + 1  # noqa: SLF001
     for path, data, version, creates, ctime, mtime, lifetime, acl in rows:
         before = read_node(store, path)
         writes = 0 if before is None else before.writes

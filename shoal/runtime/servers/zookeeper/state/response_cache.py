@@ -24,7 +24,7 @@ class ResponseCache:
     __slots__ = ("_responses", "_size", "_state", "_zxid")
 
     def __init__(self, store: Store) -> None:
-        self._state = store._settled_state
+        self._state = store._settled_state  # noqa: SLF001
         self._responses: dict[Key, bytes] = {}
         self._size = self._zxid = 0
 
