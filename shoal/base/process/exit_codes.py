@@ -16,6 +16,10 @@ SIGNALLED = 128
 #: The exit codes after Ctrl-C (SIGINT) and after writing to a closed pipe (SIGPIPE).
 INTERRUPTED, UNREAD = SIGNALLED + 2, SIGNALLED + 13
 
+#: The exit code if a lock was not granted in time: `EX_TEMPFAIL` of sysexits.h. A locked command
+#: is far more likely to exit with 1 itself.
+NOT_GRANTED = 75
+
 
 def run_and_report(command: Callable[[], int], program: str) -> int:
     """Run a command and return its exit code, converting expected exceptions to exit codes.
@@ -38,7 +42,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return UNREAD
     except Unreachable as error:
-        advice = "pass the address of a member with --at"
+        advice = "pass the address of a running server with --at"
         print(f"{program}: {printable(str(error))}; {advice}", file=sys.stderr)
         return 1
     except (ShoalError, OSError) as error:

@@ -75,6 +75,10 @@ def width(text: str) -> int:
     return len(text) + wide - sum(unicodedata.combining(char) > 0 for char in text)
 
 
+def mebibytes(size: int) -> str:
+    return f"{size / (1 << 20):.1f} MiB"
+
+
 def table(heads: Sequence[str], rows: Sequence[Sequence[object]], room: int | None = None) -> str:
     """Return a table with column headings; columns that contain only numbers are right-aligned.
 

@@ -1,4 +1,4 @@
-"""Prints the results of `get`, `put` and `delete`. The `print_*` functions return an exit code."""
+"""Prints the results of `shoal kv`. The `print_*` functions return an exit code."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ from shoal.base.parsing.text import printable
 from shoal.base.process.terminal import table, terminal_width
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from kvstore.entry import Entry
     from shoal.coordination.holds.contenders import Contender
+
+_CONTENDER = "kind", "state", "session", "value"
 
 
 def print_value(key: str, entry: Entry | None) -> int:
@@ -53,9 +55,28 @@ def print_contenders(name: str, contenders: Sequence[Contender]) -> int:
     if not contenders:
         print(f"nobody holds or waits for {name!r}", file=sys.stderr)
         return 1
-    rows = [(it.kind, it.state, printable(it.session), shown(it.value)) for it in contenders]
-    print(table(("kind", "state", "session", "value"), rows, terminal_width()))
+    print(table(_CONTENDER, list(map(_cells, contenders)), terminal_width()))
     return 0
+
+
+def print_all_contenders(found: Mapping[str, Sequence[Contender]]) -> int:
+    """Print a table of the holders and waiters of every name; return the exit code 0."""
+    rows = [(printable(name), *_cells(each)) for name in sorted(found) for each in found[name]]
+    print(table(("name", *_CONTENDER), rows, terminal_width()))
+    return 0
+
+
+def print_revoked(name: str, holder: Contender | None) -> int:
+    """Print whose hold was revoked; return the exit code, which is 1 if there was no holder."""
+    if holder is None:
+        print(f"nobody holds the lock {name!r}", file=sys.stderr)
+        return 1
+    print(f"revoked {name!r} from {shown(holder.value)} (session {printable(holder.session)})")
+    return 0
+
+
+def _cells(contender: Contender) -> tuple[str, ...]:
+    return contender.kind, contender.state, printable(contender.session), shown(contender.value)
 
 
 def shown(value: bytes) -> str:

@@ -1,4 +1,4 @@
-"""`shoal queue`: inspect a work queue, and manage its dead jobs."""
+"""`shoal queue`: add jobs to a work queue, inspect it, and manage its dead jobs."""
 
 from shoal.command.queue.parser import main
 

@@ -34,6 +34,14 @@ def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
     return with_store(WORK[name], options)
 
 
+async def put(store: Client, options: argparse.Namespace) -> int:
+    queue = store.queue(options.name)
+    with report_if_slow("waiting for the store"):
+        id_ = await queue.put(options.value, deduplication_key=options.deduplication_key)
+    print(json.dumps({"id": id_}) if options.json else id_)
+    return 0
+
+
 async def show(store: Client, options: argparse.Namespace) -> int:
     with report_if_slow("waiting for the store"):
         found = await QueueKeys(options.name).sample(store._backend)  # noqa: SLF001
@@ -116,4 +124,10 @@ async def _change(
     return int(bool(missing and options.ids))
 
 
-WORK: Final[dict[str, Work]] = {"show": show, "dead": dead, "requeue": requeue, "delete": delete}
+WORK: Final[dict[str, Work]] = {
+    "put": put,
+    "show": show,
+    "dead": dead,
+    "requeue": requeue,
+    "delete": delete,
+}

@@ -5,11 +5,13 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from shoal.base.process.arguments import Parser, count, utf8
+from shoal.base.process.arguments import Parser, count, text, utf8
 from shoal.base.process.menu import choose
-from shoal.command.kv.parser import add_store, command_first, read_credentials
+from shoal.command.flags import add_store, command_first, read_credentials
+from shoal.command.kv.parser import add_value, read_value
 
 COMMANDS = {
+    "put": "add a job, and print its ID",
     "show": "count the ready, taken, delayed and dead jobs",
     "dead": "list the dead jobs",
     "requeue": "move dead jobs to the end of the queue",
@@ -29,13 +31,15 @@ def main(arguments: Sequence[str], program: str) -> int:
             parser.error("pass either the IDs of dead jobs or --all")
         try:
             options.credentials = read_credentials(options)
+            if name == "put":
+                read_value(options)
             from shoal.command.queue.actions import prepare  # noqa: PLC0415 - `--help` stays fast
 
             return prepare(name, options)()
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
-    about = "Inspect a work queue, and manage its dead jobs."
+    about = "Add jobs to a work queue, inspect it, and manage its dead jobs."
     return choose(command_first(arguments, COMMANDS), program, about, COMMANDS, call)
 
 
@@ -43,7 +47,11 @@ def _parser(name: str, program: str) -> Parser:
     parser = Parser(prog=f"{program} {name}", description=f"{COMMANDS[name].capitalize()}.")
     add = parser.add_argument
     add("name", type=utf8, metavar="QUEUE", help="the name of the queue")
-    if name == "dead":
+    if name == "put":
+        add_value(parser)
+        about = "add nothing if a job was added with this key in the last five minutes"
+        add("--deduplication-key", type=lambda it: utf8(text(it)), metavar="KEY", help=about)
+    elif name == "dead":
         add("--limit", type=count, metavar="N", help="list only the first N jobs")
     elif name != "show":
         about = "the exit code is 1 if an ID is not that of a dead job"

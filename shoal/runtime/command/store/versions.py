@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from shoal.base.parsing.text import printable
 from shoal.base.process.arguments import Parser
 from shoal.base.process.terminal import table, terminal_width
-from shoal.runtime.command.store.connection import add_cluster, operate
+from shoal.command.flags import add_cluster
+from shoal.runtime.command.store.connection import operate
 from shoal.runtime.node.admin.client import AdminClient
 from shoal.runtime.node.admin.messages import LEADER, HoldVersions, Overview
 from shoal.runtime.node.state.replica import STORE

@@ -1,0 +1,53 @@
+"""The command lines of `shoal store status` and `backup`, which work with both kinds of server."""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import sys
+from collections.abc import Sequence
+
+from shoal.base.process.arguments import Parser, text
+from shoal.command.flags import add_cluster, is_http
+from shoal.remote.base import needs_extra
+
+_SCHEMES = "https://, http:// or shoal://"
+
+
+def status(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store status`."""
+    parser.description = (
+        "List each server with its role, its progress and its problems. The exit code is 1 "
+        "without a quorum."
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
+    add_cluster(parser, _SCHEMES)
+    return _run("status", "cluster", parser, parser.parse_args(arguments))
+
+
+def backup(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store backup`."""
+    parser.description = (
+        "Write a consistent backup of a running cluster, with every write that was acknowledged "
+        "before the command started. An existing FILE is replaced only by a complete backup. The "
+        "file is not encrypted."
+    )
+    parser.add_argument("file", type=text, metavar="FILE", help="the backup; - for standard output")
+    about = "copy one server's state without a quorum; it may lack acknowledged writes"
+    parser.add_argument("--stale", action="store_true", help=about)
+    add_cluster(parser, _SCHEMES)
+    options = parser.parse_args(arguments)
+    if options.file == "-" and sys.stdout.isatty():
+        parser.error("a backup is binary: redirect standard output, or pass a file name")
+    return _run("backup", "backups", parser, options)
+
+
+def _run(name: str, runtime_module: str, parser: Parser, options: argparse.Namespace) -> int:
+    """Call the function `name` of the module for the URL's scheme."""
+    if is_http(options.at):
+        with needs_extra("https://", "http"):
+            module = importlib.import_module("shoal.command.store.https")
+    else:
+        module = importlib.import_module(f"shoal.runtime.command.store.{runtime_module}")
+    code: int = getattr(module, name)(parser, options)
+    return code

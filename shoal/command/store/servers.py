@@ -1,0 +1,90 @@
+"""Sends `GET` requests to single servers. `connect` would choose a server itself."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from http import HTTPStatus
+
+import aiohttp
+
+from shoal.base.net.addresses import format_address
+from shoal.base.net.certificates import read_tls
+from shoal.command.flags import read_credentials
+from shoal.drivers.http.names import Names
+from shoal.errors import describe_os_error
+from shoal.remote.url import Url, parse_url
+
+#: The bytes of an error's text that are shown.
+_TEXT_MAX = 300
+
+
+class Failed(Exception):
+    """A server gave no usable response. The message is the reason."""
+
+
+class Servers:
+    """The servers that the flags of `add_cluster` name.
+
+    Raises:
+        argparse.ArgumentTypeError, ValueError: The flags are invalid.
+    """
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        url, credentials = parse_url(options.at), read_credentials(options)
+        assert isinstance(url, Url)
+        if (credentials["key"], url.user) != (None, None):
+            raise ValueError(f"{url.scheme}:// takes no key, user or password")
+        tls = credentials["tls"]
+        if url.scheme == "http" and tls is not None:
+            raise ValueError(f"the TLS files need the scheme https://, but the URL is {url}")
+        self.addresses = list(map(format_address, url.addresses))
+        self.timeout: float = options.timeout
+        self._scheme = url.scheme
+        self._context = None if tls is None else read_tls(tls, serves=False).contexts()[1]
+
+    @asynccontextmanager
+    async def get(self, address: str, path: str) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Yield a successful response. `timeout` limits each silence, not the whole transfer.
+
+        Raises:
+            Failed: The request has failed, or the block could not read the body.
+        """
+        try:
+            async with (
+                aiohttp.ClientSession(
+                    connector=aiohttp.TCPConnector(ssl=self._context or True, resolver=Names()),
+                    timeout=aiohttp.ClientTimeout(connect=self.timeout, sock_read=self.timeout),
+                    headers={"Accept-Encoding": "identity", "Cache-Control": "no-cache"},
+                ) as session,
+                session.get(f"{self._scheme}://{address}{path}", allow_redirects=False) as response,
+            ):
+                if response.status != HTTPStatus.OK:
+                    raise Failed(await _refusal(response))
+                yield response
+        except TimeoutError:
+            raise Failed(f"no answer within {self.timeout:g} s") from None
+        except aiohttp.ClientError as error:
+            raise Failed(self._explain(error)) from error
+
+    def _explain(self, error: aiohttp.ClientError) -> str:
+        match error:
+            case aiohttp.ClientConnectorCertificateError():
+                return f"TLS: {error.certificate_error}"
+            case aiohttp.ClientConnectorError():
+                return f"{type(error.os_error).__name__}: {describe_os_error(error.os_error)}"
+            case aiohttp.ClientPayloadError():
+                return "the response was cut off"
+            case aiohttp.ClientResponseError():
+                return "the response is not HTTP: is this the clients' port?"
+        advice = "accept this client's certificate" if self._context else "need https://"
+        return f"the connection was closed: does the server {advice}?"
+
+
+async def _refusal(response: aiohttp.ClientResponse) -> str:
+    if response.status == HTTPStatus.NOT_FOUND:
+        return f"this port has no route {response.url.path}: use the server's admin.sock"
+    is_text = response.content_type == "text/plain"  # A proxy's page would be unreadable.
+    text = (await response.content.read(_TEXT_MAX)).decode(errors="replace") if is_text else ""
+    return text.strip() or f"HTTP {response.status} {response.reason}"
