@@ -5,7 +5,16 @@ from __future__ import annotations
 from examples.runtime import live_settings, seats, work_queue
 from tests.runtime.testing import promises
 from tests.runtime.testing.mistakes import Case
-from tests.runtime.testing.programs import copies, leaders, limits, members, numbers, shop, work
+from tests.runtime.testing.programs import (
+    copies,
+    leaders,
+    limits,
+    members,
+    numbers,
+    remote,
+    shop,
+    work,
+)
 
 CASES = (
     Case(
@@ -322,5 +331,66 @@ CASES = (
         "hears who joins, but not who changes",
         "hashicorp/serf#393",
         [('in {"JOIN", "UPDATE"}', '== "JOIN"'), ("else:", 'elif event.change.name != "UPDATE":')],
+    ),
+    Case(remote.orders, promises.all_stored, "swallows an error", changes=[("continue", "pass")]),
+    Case(
+        remote.receipts,
+        promises.all_receipts_sent,
+        "swallows the error of a queue",
+        changes=[('    print("promises"', 'print("promises"')],
+    ),
+    Case(
+        remote.signups,
+        promises.all_stored,
+        "takes an unknown outcome for success",
+        changes=[("continue  # It may have been lost.", "break")],
+    ),
+    Case(
+        remote.vouchers,
+        promises.once,
+        "takes an unknown outcome for a claim that has won",
+        changes=[("continue  # Another host may have it.", "pass")],
+    ),
+    Case(
+        remote.rooms,
+        promises.once,
+        "believes that a lock makes a stale read current",
+        changes=[('get("booked")', 'get("booked", stale=True)')],
+    ),
+    Case(
+        remote.sessions,
+        promises.always_known,
+        "believes that a stale read shows its own write",
+        changes=[("get(session)", "get(session, stale=True)")],
+    ),
+    Case(
+        remote.serials,
+        promises.once,
+        "writes without a condition",
+        changes=[(", if_revision=revision(last)", "")],
+    ),
+    Case(
+        remote.batches,
+        promises.once,
+        "reads before it has the lock",
+        moved=("batch = number(", "async with lock:"),
+    ),
+    Case(
+        remote.votes,
+        promises.one_ballot_each,
+        "repeats a write that is not safe to repeat",
+        changes=[(", when=[txn.missing(voter)]", "")],
+    ),
+    Case(
+        remote.newsletters,
+        promises.once,
+        "sends an issue before it is noted",
+        moved=("print(issue)", 'await store.put("sent"'),
+    ),
+    Case(
+        remote.heartbeats,
+        promises.all_beating,
+        "lets an error end its background task",
+        changes=[("suppress(shoal.NoAnswer, shoal.OutcomeUnknown)", "suppress()")],
     ),
 )

@@ -29,7 +29,7 @@ class Case:
         program: The correct program.
         promise: The program's test.
         mistake: A description of the bug.
-        source: A public report of such a bug.
+        source: A public report of such a bug, if one is known.
         changes: Pairs of source text and its replacement.
         moved: The prefixes of two lines. The first line is moved in front of the second.
         part: The function to modify, if it is not the program itself.
@@ -39,7 +39,7 @@ class Case:
     program: Program
     promise: Promise
     mistake: str
-    source: str
+    source: str = ""
     changes: Sequence[tuple[str, str]] = ()
     moved: tuple[str, str] | None = None
     part: Callable[..., object] | None = None

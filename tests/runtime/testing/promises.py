@@ -173,3 +173,23 @@ def all_upgraded(cluster: Cluster) -> None:
     """Every host finally sees that all hosts have the new version."""
     last = dict(line.split(" ", 1) for line in cluster.printed)
     assert last == dict.fromkeys(cluster.hosts, str([(host, "2") for host in cluster.hosts]))
+
+
+async def all_stored(cluster: Cluster) -> None:
+    """Every key that was accepted is in the store."""
+    await cluster.check_kept(r"accepts (\S+)")
+
+
+async def all_receipts_sent(cluster: Cluster) -> None:
+    """Every receipt that was promised is sent."""
+    await cluster.check_kept(r"promises (\S+)", among=cluster.found(r"sends (\S+)"))
+
+
+def one_ballot_each(cluster: Cluster) -> None:
+    """Each vote counts once."""
+    assert set(cluster.printed) == {"1 ballot"}
+
+
+async def all_beating(cluster: Cluster) -> None:
+    """Every host continues after the faults."""
+    await cluster.check_progress("beats", every_host=True)
