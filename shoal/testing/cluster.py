@@ -276,6 +276,7 @@ class Cluster(Checks):
         world.calm = began + seconds - CALM[1]
         for fault in self._plan(seconds):
             self.faults.append(evolve(fault, at=began + fault.at))
+            world.fault_times.append(began + fault.at)
             world.later(fault.at, self.faults[-1].happen, world, self._supervisor.start)
         world.later(seconds, self._finish, finished, began)
 

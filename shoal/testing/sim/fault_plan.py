@@ -11,7 +11,8 @@ from typing import Final
 from attrs import evolve, frozen
 
 from shoal.testing.patches.exits import deliver
-from shoal.testing.sim.host import AFTER, BEFORE, SYNCING, Host
+from shoal.testing.sim.host import AFTER, BEFORE, SYNCING, WRITING, Host
+from shoal.testing.sim.sockets import Stream
 from shoal.testing.sim.trace import FAULT, Kind
 from shoal.testing.sim.world import World
 
@@ -109,7 +110,8 @@ def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
         else fault
         for fault in faults
     ]
-    for kind, hosts in (("response", names[:1]), ("slow link", names)):
+    for kind in INDEPENDENT:
+        hosts = names if "{host}" in KINDS[kind].text else names[:1]
         faults += _each_minute(rng, kind, hosts, first, seconds - CALM[1])
     return sorted(faults, key=lambda fault: fault.at)
 
@@ -168,7 +170,8 @@ def _each_minute(
         at = rng.uniform(minute, min(minute + 60, end) - lasts)
         if rng.random() < 0.4 and at > minute and _spares_disks(first, at, lasts):
             host = rng.choice(names) if len(names) > 1 else names[0]
-            faults.append(Fault(round(at, 3), kind, host, round(lasts, 3)))
+            skip = rng.choice(SKIPS) if KINDS[kind].point else 0
+            faults.append(Fault(round(at, 3), kind, host, round(lasts, 3), skip))
     return faults
 
 
@@ -333,7 +336,26 @@ def _slow_link(world: World, host: Host, seconds: float, _: Start) -> bool:
 
 
 def _reset(world: World, host: Host, _: float, __: Start) -> bool:
-    return world.sockets.reset_all(host)
+    return _reset_all(world.sockets.connections(host))
+
+
+def _reset_all(streams: Sequence[Stream]) -> bool:
+    for stream in streams:
+        stream.reset()
+    return bool(streams)
+
+
+def _request(world: World, host: Host, seconds: float, start: Start) -> bool:
+    """Partition a host, whose connections do not survive that.
+
+    Otherwise TCP would deliver the write afterwards, even from a socket that has been closed.
+    """
+    world.later(seconds, _reset_all, world.sockets.connections(host))
+    return _cut(world, host, seconds, start)
+
+
+def _lag(world: World, _: Host, seconds: float, __: Start) -> bool:
+    return any(store.lag(seconds) for store in world.stores.values())
 
 
 def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
@@ -436,6 +458,13 @@ KINDS: Final = {
         _response,
         (3.5, 8.0),
     ),
+    "request": FaultKind(
+        "partition the next https:// client to write for {:g} s, and lose the write",
+        _request,
+        (3.5, 8.0),
+        WRITING,
+    ),
+    "lag": FaultKind("let an https:// server fall behind for {:g} s", _lag, (2.0, 6.0)),
     "power": FaultKind("cut the power of {host} for {:g} s", _power, (0.1, 5.0)),
     "late power": FaultKind(f"cut the power of {_NEXT} for {{:g}} s", _power, (0.1, 5.0), AFTER),
     "sync power": FaultKind(
@@ -455,12 +484,13 @@ KINDS: Final = {
     ),
 }
 
+#: The fault kinds that are planned for each minute, in addition to the others.
+INDEPENDENT: Final = ("response", "slow link", "request", "lag")
+
 #: `SECOND` lists the fault kinds that are injected while the cluster recovers from an earlier
 #: fault. `FIRST` lists the kinds of those earlier faults.
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
-FIRST: Final = tuple(
-    kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response", "slow link")
-)
+FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in (*SECOND, *INDEPENDENT))
 
 #: The fault kinds that find the most bugs; the plan chooses each of these kinds three times as
 #: often as any other kind in `FIRST`.

@@ -91,6 +91,10 @@ class ExternalStore(ABC):
     @abstractmethod
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
+    def lag(self, seconds: float) -> bool:  # noqa: ARG002
+        """Let a follower fall behind, and return whether one does."""
+        return False
+
     def loses_write(self, server: str) -> bool:
         """Return whether an "answer" fault drops a write before `server` applies it.
 

@@ -156,16 +156,13 @@ class Sockets:
         for endpoint in [each for each in self.open.values() if each.process is process]:
             endpoint.close(abort=abort)
 
-    def reset_all(self, host: Any) -> bool:
-        """Reset a host's connections to other hosts; return whether the host had any."""
-        found = [
+    def connections(self, host: Any) -> list[Stream]:
+        """Return a host's connections to other hosts."""
+        return [
             each
             for each in self.open.values()
             if isinstance(each, Stream) and each.host is host and each.is_remote
         ]
-        for stream in found:
-            stream.reset()
-        return bool(found)
 
 
 def _call(_: str, function: Callable[[], object], __: None) -> None:

@@ -21,9 +21,11 @@ from shoal.drivers.http import serve_clients
 from shoal.remote.base import Options
 from shoal.remote.http_backend import HttpBackend
 from shoal.remote.url import Url
-from shoal.testing.sim.host import Host, current
+from shoal.testing.sim.host import WRITING, Host, current
 from shoal.testing.sim.nodes import HEARTBEATS, TIMEOUT_MAX, loses_watch
 from shoal.testing.sim.remote import HostedStore
+from shoal.testing.sim.sessions import SimulatedSessions
+from shoal.testing.sim.trace import Kind
 
 _T = TypeVar("_T")
 
@@ -40,11 +42,14 @@ class ToolkitCluster(HostedStore):
         self._disks = {name: MemoryStorage() for name in self.names}
         self.drivers: dict[str, RaftDriver[Replica]] = {}
         self._replicas = [Replica()]
+        self._running: dict[str, Replica] = {}
+        self._lags_until: dict[str, float] = {}
 
     async def _serve(self, host: Host) -> None:
         peers = {name: (self.world.hosts[name].address, _PEER_PORT) for name in self.names}
         transport, replica = TcpTransport(peers, plaintext=True), Replica()
         self._replicas.append(replica)
+        self._running[host.name] = replica
         disk, names = self._disks[host.name], self.names
         server = self.drivers[host.name] = RaftDriver(
             replica, host.name, disk, send=transport.send, initial=names, config=_CONFIG
@@ -56,6 +61,40 @@ class ToolkitCluster(HostedStore):
             serve_clients(server, host.address, _CLIENT_PORT, plaintext=True),
         ):
             await asyncio.Event().wait()
+
+    def lag(self, seconds: float) -> bool:
+        """Cut a follower off from the other servers, but not from the clients."""
+        world, network = self.world, self.world.network
+        followers = [
+            name
+            for name, server in self.drivers.items()
+            if self._answers(name) and server.leader not in (None, name)
+        ]
+        if not followers:
+            return False
+        name = network.rng.choice(followers)
+        world.record(name, Kind.NOTE, f"is cut off from the other servers for {seconds:g} s")
+        for other in self.names:
+            if other != name:
+                network.cut(name, other)
+                network.cut(other, name)
+        world.later(seconds, network.heal)
+        self._lags_until[name] = network.now + seconds
+        return True
+
+    def _answers(self, name: str) -> bool:
+        host = self.world.hosts[name]
+        return host.runs and not host.process.is_paused
+
+    def _strike(self, effect: str, name: str, seconds: float) -> None:
+        self._lags_until.pop(name, None)  # It no longer answers.
+        super()._strike(effect, name, seconds)
+
+    def lagging_replica(self) -> Replica | None:
+        """Return the replica of a server that lags, and could answer a stale read."""
+        now = self.world.network.now
+        names = (name for name, until in self._lags_until.items() if now < until)
+        return next((self._running[name] for name in names), None)
 
     def keys(self) -> list[str]:
         """Return the keys of the replica that has applied the most, even if it was killed."""
@@ -82,8 +121,16 @@ class SimulatedHttpBackend(HttpBackend):
         if not host.process.is_test:
             options = options._replace(timeout=min(options.timeout, TIMEOUT_MAX))
         super().__init__(url, options)
+        self.sessions = self._sessions = SimulatedSessions(self)
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        world = self._host.world
+        if world.loop.time() > world.network.now:  # After `time.sleep`, let the renewals happen.
+            try:
+                await asyncio.sleep(0)
+            except BaseException:
+                work.close()
+                raise
         return await self._host.run_here(super().run(work))
 
     async def stop(self) -> None:
@@ -103,7 +150,18 @@ class SimulatedHttpBackend(HttpBackend):
     ) -> tuple[Sequence[Event], int] | None:
         return None if await loses_watch() else await super()._poll(selection, after, timeout)
 
+    async def _query(self, data: bytes, *, stale: bool) -> bytes:
+        """Give a stale read to the server that lags, as after a broken connection.
+
+        A real client takes any server's answer, even one that is older than its own last write.
+        """
+        answer = await super()._query(data, stale=stale)
+        replica = self._cluster.lagging_replica() if stale and self._cluster else None
+        return answer if replica is None else replica.query(data)
+
     async def _submit(self, command: Command, data: bytes) -> bytes:
+        if self._host.is_ambushed(WRITING):
+            self._host.strike(WRITING, "as it sends a write")
         result, world = await super()._submit(command, data), self._host.world
         lost = world.injected["response"]
         if self._cluster is None or not self._cluster.loses_response(self._cluster.names[0]):

@@ -66,6 +66,7 @@ class World:
             "before a call". The dict maps each trigger point to a function that injects the fault.
             The function's arguments are the program's host and a description of the event.
         calm: The virtual time after which no more faults are injected.
+        fault_times: The virtual times at which the scheduled faults begin.
         injected: The number of faults of each kind that have taken effect.
         healed: The virtual time at which the last injected fault ends.
         duration: The virtual time at which the test returned.
@@ -106,6 +107,7 @@ class World:
         self.trace = Trace()
         self.ambushes: dict[str, Callable[[Host, str], None]] = {}
         self.calm = inf
+        self.fault_times: list[float] = []
         #: Whether servers take frequent snapshots, and keep no entries that those cover.
         self.short_logs = False
         #: The number of snapshots that servers have received from a leader.
@@ -157,6 +159,11 @@ class World:
         retired = {each.memory.id for host in hosts for each in host.directories.values()}
         stores = [self.network.machines[name].store for name in self.members]
         return any(retired.intersection(it.raft.configuration.all_voters) for it in stores if it)
+
+    def is_quiet_for(self, seconds: float) -> bool:
+        """Return whether no fault is in effect, and none begins within `seconds`."""
+        now = self.network.now
+        return self.healed <= now and not any(now <= at <= now + seconds for at in self.fault_times)
 
     def record(self, host: str, kind: Kind, detail: object = "") -> Event:
         event = Event(self.network.now, host, kind, detail)
