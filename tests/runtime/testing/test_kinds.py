@@ -12,7 +12,7 @@ from unittest.mock import patch
 import pytest
 
 import shoal
-from shoal.coordination.holds.key_lock import ExclusiveKeyLock
+from shoal.coordination.holds.claim import Claim
 from shoal.testing import Cluster
 from shoal.testing.runner.decorator import play
 from shoal.testing.sim.fault_plan import CALM, KINDS, Fault, plan
@@ -97,8 +97,8 @@ SEEN: dict[str, Callable[[Cluster], bool]] = {
     "terminate": lambda cluster: lives(cluster) == [2, 1, 1],
 }
 
-#: These need a program with files, sockets or watches, and are tested with one.
-ELSEWHERE = {"sync power", "reset", "watch"}
+#: These need a program with files, sockets, watches or an `https://` URL, and are tested with one.
+ELSEWHERE = {"sync power", "reset", "watch", "request", "lag"}
 
 
 def run(*faults: Fault) -> Cluster:
@@ -244,14 +244,14 @@ def test_a_lock_that_is_granted_late_is_renewed_in_time() -> None:
     async def program(name: str, address: str) -> None:
         async with shoal.Node(name, directory=name, bind=address, expect=1) as node:
             lock = node.lock("job", ttl=4.0)
-            take = ExclusiveKeyLock._take
+            take = Claim.acquire
 
             async def take_slowly(*arguments):
                 taken = await take(*arguments)
                 await asyncio.sleep(3.5)  # as when the leader dies before it answers
                 return taken
 
-            with patch.object(ExclusiveKeyLock, "_take", take_slowly):
+            with patch.object(Claim, "acquire", take_slowly):
                 async with lock:
                     await asyncio.sleep(10.0)
                     print("held:", lock.is_held)

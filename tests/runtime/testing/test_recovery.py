@@ -168,7 +168,8 @@ class Disaster:
 
         # The operator gives up the writes after the backup, or those that the survivor lacks.
         replica = self.world.network.machines[self.survivor].store.replica
-        await self.wait(lambda: replica.store.get("held"), "the survivor lacks the lock")
+        token = self.hold.fencing  # the revision at which the holder joined the wait queue
+        await self.wait(lambda: replica.store.revision >= token, "the survivor lacks the lock")
         self.kept = replica.store.revision
         backup = self.back_up(replica) if rng.random() < 0.4 else None
         outage = rng.uniform(0, 3)
