@@ -100,6 +100,8 @@ def _diagnose(start: bytes) -> str:
         return "is truncated" if start else "is empty"
     if start.lstrip(b"\xef\xbb\xbf").startswith(b"["):
         return "looks like the output of `shoal kv export`: use `shoal kv import`"
+    if start.startswith(b"\x89raft"):
+        return "is a backup of the toolkit's servers: pass it to `python -m shoal.server --restore`"
     if start.startswith((b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"BZh", b"\xfd7zXZ")):
         return "is compressed: decompress it first"
     if start.startswith((MAGIC[:-1] + b"\r", b"\xff\xfe", b"\xef\xbb\xbf" + MAGIC[:5])):
