@@ -41,6 +41,10 @@ class Process:
             lines.append(line)
         raise AssertionError(f"it ended without {pattern!r}: {''.join(lines)}")
 
+    def send(self, number: int) -> None:
+        """Send a signal, unless the process has ended."""
+        self._process.send_signal(number)
+
     def end(self, number: int = signal.SIGINT) -> tuple[int, str]:
         """Send a signal; return the exit code, and what was printed since."""
         self._process.send_signal(number)

@@ -1,12 +1,11 @@
 """`shoal queue`."""
 
+import io
 import json
 import time
 
 import pytest
 
-import shoal
-import shoal.sync
 from shoal.command.main import main
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -15,18 +14,15 @@ VALUES = [b"\xff\x1b[2J", b"two", b"three"]
 
 
 @pytest.fixture
-def node(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.base.process.run.PROGRESS_DELAY", 60)
+def store(server, monkeypatch):
     monkeypatch.setattr("shoal.command.queue.actions.PAGE", 2)
     monkeypatch.setenv("COLUMNS", "200")
-    with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
-        monkeypatch.setenv("SHOAL_AT", f"127.0.0.1:{node.address[1]}")
-        yield node
+    return server.store
 
 
 @pytest.fixture
-def dead(node):
-    queue = node.queue("mail", ttl=60)
+def dead(store):
+    queue = store.queue("mail", ttl=60)
     ids = queue.put_many(VALUES)
     for _ in ids:
         with queue.take() as job:
@@ -35,18 +31,37 @@ def dead(node):
 
 
 @pytest.fixture
-def run(capsys):
+def run(command):
     def run(*words, code=0):
-        assert main(["queue", *words]) == code
-        output = capsys.readouterr()
-        return json.loads(output.out) if "--json" in words else output.out + output.err
+        output = command("queue", *words, code=code)
+        return json.loads(output) if "--json" in words else output
 
     return run
 
 
+def test_put_adds_a_value_from_an_argument_a_file_or_the_input(store, run, tmp_path, monkeypatch):
+    (tmp_path / "job").write_bytes(b"\xff\r\n")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"piped")))
+
+    ids = [run("put", "new", "one").strip(), run("put", "new", "--file", tmp_path / "job").strip()]
+    ids.append(run("put", "new", "--json")["id"])
+
+    for expected in zip(ids, (b"one", b"\xff\r\n", b"piped"), strict=True):
+        with store.queue("new").take(timeout=60) as job:
+            assert (job.id, job.value) == expected
+
+
+@pytest.mark.usefixtures("store")
+def test_a_repeated_put_with_a_deduplication_key_adds_nothing(run):
+    first, again, other = (run("put", "once", "v", "--deduplication-key", key) for key in "aab")
+
+    assert first == again != other
+    assert run("show", "once", "--json")["ready"] == 2
+
+
 @pytest.mark.usefixtures("dead")
-def test_show_counts_the_jobs(node, run):
-    queue = node.queue("mail", ttl=60)
+def test_show_counts_the_jobs(store, run):
+    queue = store.queue("mail", ttl=60)
     assert run("show", "mail", "--json")["oldest_job_age_seconds"] is None
     queue.put_many([b""] * 3)
     queue.put_many([b""] * 4, delay=600)
@@ -67,9 +82,9 @@ def test_dead_jobs_are_listed(dead, run):
 
 
 @pytest.mark.parametrize(("columns", "widest"), [(None, 210), (80, 80)])
-def test_long_errors_and_values_are_shortened(node, run, monkeypatch, columns, widest):
+def test_long_errors_and_values_are_shortened(store, run, monkeypatch, columns, widest):
     monkeypatch.setattr("shoal.command.queue.actions.terminal_width", lambda: columns)
-    queue, error = node.queue("mail", ttl=60), "no such user " * 70
+    queue, error = store.queue("mail", ttl=60), "no such user " * 70
     ids = queue.put_many([b"\xff" * 1000] * 2)
     for _ in ids:
         with queue.take() as job:
@@ -81,13 +96,13 @@ def test_long_errors_and_values_are_shortened(node, run, monkeypatch, columns, w
     assert run("dead", "mail", "--json")[0]["error"] == error
 
 
-def test_dead_jobs_are_requeued_and_deleted(node, dead, run):
+def test_dead_jobs_are_requeued_and_deleted(store, dead, run):
     output = run("requeue", "mail", dead[1], "typo", code=1)
     assert output == "requeued 1 job\nthe queue 'mail' has no dead job 'typo'\n"
     assert run("delete", "--json", "mail", "--all") == {"deleted": dead[::2], "missing": []}
-    with node.queue("mail").take(timeout=60) as job:
+    with store.queue("mail").take(timeout=60) as job:
         assert job.value == b"two"
-    assert node.keys("mail/") == []
+    assert store.keys("mail/") == []
 
 
 @pytest.mark.parametrize(
@@ -96,6 +111,8 @@ def test_dead_jobs_are_requeued_and_deleted(node, dead, run):
         ["delete", "mail"],
         ["delete", "mail", "1", "--all"],
         ["show", ""],
+        ["put", "a", "v", "--file", "f"],
+        ["put", "a", "v", "--deduplication-key", ""],
         ["dead", "a", "--limit=0"],
     ],
 )

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import pty
-import shlex
 import signal
 import subprocess
 import sys
 import time
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,32 +16,14 @@ import pytest
 from shoal.base.process import child_process as child
 from shoal.base.process import watchdog
 from shoal.base.process.child_process import supervise
-from shoal.runtime.serf.handlers import run_script
-from shoal.runtime.servers.consul.checks import script as script_check
+from tests.support.children import is_alive, written
 from tests.support.waiting import until as eventually
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SHELL = ["sh", "-c"]
 
 
-def is_alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
-
-
-def written(path: Path) -> str:
-    """Return what a file has, as soon as it is complete."""
-    until = time.monotonic() + 60
-    while not path.exists() or not path.read_text().endswith("\n"):
-        assert time.monotonic() < until, path
-        time.sleep(0.01)
-    return path.read_text().strip()
-
-
-@pytest.mark.slow
 def test_child_processes_of_a_command_end_with_it(tmp_path: Path) -> None:
     note = tmp_path / "pid"
     code = asyncio.run(supervise([*SHELL, f"sleep 60 & echo $! > {note}; exit 3"], os.environ))
@@ -51,7 +31,6 @@ def test_child_processes_of_a_command_end_with_it(tmp_path: Path) -> None:
     assert not is_alive(int(note.read_text()))
 
 
-@pytest.mark.slow
 def test_cancellation_kills_even_processes_that_ignore_signals(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,7 +99,6 @@ def test_a_command_that_cannot_run_has_the_code_that_shells_have(word: str, code
     assert asyncio.run(supervise([word], os.environ)) == code
 
 
-@pytest.mark.slow
 def test_a_command_reads_from_the_parents_terminal() -> None:
     script = (
         "import asyncio, os; from shoal.base.process.child_process import supervise;"
@@ -163,39 +141,6 @@ def test_a_cancelled_command_is_killed_within_the_limit(
     asyncio.run(story())
 
 
-STARTS = {
-    "under a lock": lambda line: supervise(line, os.environ, 0.1),
-    "a handler of Serf": lambda line: run_script(shlex.join(line), {}, b""),
-    "a check of Consul": lambda line: script_check.execute(line, script_check.Tail(100)),
-}
-
-
-@pytest.mark.parametrize("name", STARTS)
-def test_a_cancellation_during_the_start_ends_the_commands_children(name, tmp_path, monkeypatch):
-    note = tmp_path / "pid"
-    line = [*SHELL, f"sleep 60 & echo $! > {note}; wait"]
-
-    async def story():
-        loop = asyncio.get_running_loop()
-
-        def cancel():
-            written(note)  # This blocks the loop, so the start cannot complete.
-            task.cancel()
-
-        def start(original, *arguments, **options):
-            loop.call_soon(cancel)
-            return original(*arguments, **options)
-
-        for method in "subprocess_exec", "subprocess_shell":
-            monkeypatch.setattr(loop, method, partial(start, getattr(loop, method)))
-        task = asyncio.create_task(STARTS[name](line))
-        await asyncio.wait([task], timeout=10)
-        assert task.cancelled()
-        await eventually(lambda: not is_alive(int(written(note))), timeout=10)
-
-    asyncio.run(story())
-
-
 WRAPPER = """
 import asyncio, os, sys
 from shoal.base.process.child_process import supervise
@@ -203,7 +148,6 @@ asyncio.run(supervise(["sh", "-c", sys.argv[1]], os.environ, float(sys.argv[2]))
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("trap", "grace"), [("echo stopped; exit", "5"), ("", "0.2")])
 def test_a_command_ends_if_its_wrappers_group_is_killed(trap, grace):
     script = f"trap '{trap}' TERM; sleep 20 & sleep 0.5; echo ready; wait; echo survived"
@@ -214,7 +158,6 @@ def test_a_command_ends_if_its_wrappers_group_is_killed(trap, grace):
         assert wrapper.stdout.read() == ("stopped\n" if trap else "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("shell", ["/bin/bash", "/missing/sh"])
 def test_a_command_does_not_depend_on_the_watchdogs_shell(shell, monkeypatch):
     start = subprocess.Popen.__init__
