@@ -1,10 +1,11 @@
-"""Answers the calls of clients, whether they were posted or came on a stream."""
+"""Decides who answers each call of a client, whether it was posted or came on a stream."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -19,27 +20,26 @@ from shoal.drivers.http.frames import (
     OK,
     PEEK,
     QUERY,
+    REFUSED,
     RENEW,
     UNAVAILABLE,
     UNKNOWN,
     Greeting,
     Response,
 )
-from shoal.drivers.http.gathering import Gatherer, Group, Member, Work
+from shoal.drivers.http.gathering import Gatherer, Group, Work
+from shoal.drivers.http.served_call import Handler, ServedCall, StreamCall
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.internals import Internals
 
 if TYPE_CHECKING:
-    from kvstore.store import Store
-    from shoal.drivers.http.changes import Polls
-
-_REFUSED = 422
+    from kvstore.replica import Replica
 
 
 class CallHandlers:
-    """The calls of one server.
+    """The calls of one server. Each passes through `dispatch`, once.
 
     Attributes:
         clients: The server's record of its remote clients.
@@ -49,96 +49,86 @@ class CallHandlers:
         self, server: RaftDriver[Any], availability: Availability, answer_max: int, log: ServerLog
     ) -> None:
         self._server, self._availability, self._answer_max = server, availability, answer_max
-        self._log = log
-        internals = Internals(server)
-        self.clients, self._replica = internals.clients, internals.replica
-        self._polls: Polls | None = None
-        self._gatherers: dict[str, tuple[Gatherer, Callable[[bytes], tuple[Any, float]]]] = {}
-        if self._replica is not None:
-            # They need kvstore.
-            from shoal.drivers.http import (  # noqa: PLC0415
-                changes,
-                confirmations,
-                renewals,
-                shared_polls,
-            )
+        self._log, internals = log, Internals(server)
+        self.clients, self._is_store = internals.clients, internals.replica is not None
+        self._handlers: dict[str, Handler] = {EXECUTE: self._execute, QUERY: self._query}
+        # Each puts a call into a group, or leaves it to its handler.
+        self._joins: dict[str, Callable[[StreamCall], None]] = {}
+        if internals.replica is not None:
+            self._add_calls_of_store(internals.replica)
 
-            self._polls, run = changes.Polls(server, self._replica), self._work_with_leader
-            self._shared = shared_polls.SharedPolls(server, self._work)
-            confirm = partial(run, partial(confirmations.confirm, server, self._replica))
-            renew = partial(run, partial(renewals.renew, server))
-            self._gatherers[CONFIRM] = Gatherer(confirm), confirmations.read_request
-            self._gatherers[RENEW] = Gatherer(renew), renewals.read_request
+    def _add_calls_of_store(self, replica: Replica) -> None:
+        # Other applications need no kvstore.
+        from shoal.drivers.http import confirmations, renewals  # noqa: PLC0415
+        from shoal.drivers.http.changes import Polls  # noqa: PLC0415
+        from shoal.drivers.http.shared_polls import SharedPolls  # noqa: PLC0415
+
+        server, with_leader = self._server, self._work_with_leader
+        self._replica, self._polls = replica, Polls(server, replica)
+        self._shared_polls = SharedPolls(server, self._work, self._poll)
+        confirm = partial(with_leader, partial(confirmations.confirm, server, replica))
+        renew = partial(with_leader, partial(renewals.renew, server))
+        self._joins = {
+            CHANGES: self._share,
+            CONFIRM: Gatherer(confirmations.read_request, confirm).add,
+            RENEW: Gatherer(renewals.read_request, renew).add,
+        }
+        self._handlers |= {PEEK: self._peek, LOCKOUT: self._lockout, CHANGES: self._poll}
 
     def greeting(self) -> Greeting:
-        return Greeting(self.clients.lineage(), self._replica is not None, self.clients.is_swept)
+        return Greeting(self.clients.lineage(), self._is_store, self.clients.is_swept)
 
-    async def answer(self, kind: str, data: bytes, *, is_whole: bool = True) -> Response:
-        """Answer any call but a poll. Without `is_whole`, a batch's reply omits long results."""
-        replica = self._replica
-        try:
-            if kind == PEEK and replica is not None:
-                answer = await self._server.read(lambda _: replica.query(data), stale=True)
-            elif kind == LOCKOUT and replica is not None:
-                answer = await self._server.read(lambda _: _lockout(replica.store, data))
-            elif kind not in (QUERY, EXECUTE):
-                return _unknown(kind)
-            else:
-                if self._server.leader is None:
-                    await self._availability.await_leader()
-                if kind == EXECUTE:
-                    request = for_whole_reply(data) if is_whole else data
-                    return Response(OK, await self._server.execute(request))
-                answer = await self._server.query(data)
-        except RequestError as error:
-            return _failure(error)
-        return self._checked(answer)
+    def dispatch(self, call: ServedCall) -> Handler | None:
+        """Return the handler that answers the call, or None if the call now waits in a group.
 
-    def gather(self, kind: str, data: bytes, member: Member) -> None:
-        """Let a call wait for its group, or refuse it."""
-        if kind == CHANGES:
-            self._share(data, member)
-            return
-        if kind not in self._gatherers:
-            member.respond(*_unknown(kind)[:2])
-            return
-        gatherer, read_request = self._gatherers[kind]
-        try:
-            member.request, interval = read_request(data)
-        except (ValueError, TypeError):
-            member.respond(_REFUSED, b"the request is malformed")
-        else:
-            gatherer.add(member, interval)
+        Pass a handler's exception to `failure`.
+        """
+        if (join := self._joins.get(call.kind)) is not None:
+            assert isinstance(call, StreamCall)  # These calls have no route.
+            try:
+                join(call)
+            except (ValueError, TypeError):
+                return _refuse_malformed
+            if call.runner is not None:
+                return None
+        return self._handlers.get(call.kind, _refuse_unknown)
 
-    def _share(self, data: bytes, member: Member) -> None:
-        if self._polls is None or self._availability.ends(-inf):
-            member.leave()
-        else:
-            self._shared.add(data, member)
+    def failure(self, error: Exception) -> Response:
+        if isinstance(error, RequestError):
+            status = REFUSED if error.code is FailureCode.QUERY_RAISED else UNAVAILABLE
+            return Response(status, error.reason[:1000].encode(errors="backslashreplace"))
+        self._log.recurring(type(error), "a client's call has failed", time.monotonic(), error)
+        return Response(HTTPStatus.INTERNAL_SERVER_ERROR, b"the server has failed")
 
-    async def _work_with_leader(self, work: Work, group: Group) -> None:
+    # --- calls that are answered alone
+
+    async def _execute(self, call: ServedCall) -> Response:
         if self._server.leader is None:
             await self._availability.await_leader()
-        await self._work(work, group)
+        request = for_whole_reply(call.data) if call.is_whole else call.data
+        return Response(OK, await self._server.execute(request))
 
-    async def _work(self, work: Work, group: Group) -> None:
-        try:
-            await work(group)
-        except RequestError as error:
-            group.respond([*group.members], *_failure(error)[:2])
-        except Exception as error:  # noqa: BLE001  # as for a single call
-            self._log.recurring(type(error), "a client's call has failed", time.monotonic(), error)
-            group.respond([*group.members], 500, b"the server has failed")
+    async def _query(self, call: ServedCall) -> Response:
+        if self._server.leader is None:
+            await self._availability.await_leader()
+        return self._checked(await self._server.query(call.data))
 
-    async def poll(self, data: bytes, send_part: Callable[[bytes], Awaitable[None]]) -> Response:
-        if self._polls is None:
-            return _unknown(CHANGES)
+    async def _peek(self, call: ServedCall) -> Response:
+        answer = await self._server.read(lambda _: self._replica.query(call.data), stale=True)
+        return self._checked(answer)
+
+    async def _lockout(self, call: ServedCall) -> Response:
+        from kvstore.acl.lockout import lockout  # noqa: PLC0415
+        from kvstore.codec.codec import read_command  # noqa: PLC0415
+
+        command, _, actor = read_command(call.data)
+        reason = await self._server.read(lambda _: lockout(self._replica.store, command, actor))
+        return self._checked((reason or "").encode())
+
+    async def _poll(self, call: StreamCall) -> Response:
         if self._availability.ends(-inf):
             return Response(UNAVAILABLE, self._server.why_not_ready().encode())
-        try:
-            return await self._polls.answer(data, send_part)
-        except RequestError as error:
-            return _failure(error)
+        return await self._polls.answer(call.data, partial(call.stream.send_part, call))
 
     def _checked(self, answer: object) -> Response:
         if not isinstance(answer, bytes):
@@ -150,21 +140,29 @@ class CallHandlers:
             )
         else:
             return Response(OK, answer)
-        return Response(_REFUSED, text.encode())
+        return Response(REFUSED, text.encode())
+
+    # --- calls that wait in a group
+
+    def _share(self, call: StreamCall) -> None:
+        if not self._availability.ends(-inf):
+            self._shared_polls.add(call)
+
+    async def _work_with_leader(self, work: Work, group: Group) -> None:
+        await self._availability.await_leader()
+        await self._work(work, group)
+
+    async def _work(self, work: Work, group: Group) -> None:
+        try:
+            await work(group)
+        except Exception as error:  # noqa: BLE001
+            status, body, _ = self.failure(error)
+            group.respond([*group.calls], status, body)
 
 
-def _lockout(store: Store, data: bytes) -> bytes:
-    from kvstore.acl.lockout import lockout  # noqa: PLC0415
-    from kvstore.codec.codec import read_command  # noqa: PLC0415
-
-    command, _, actor = read_command(data)
-    return (lockout(store, command, actor) or "").encode()
+async def _refuse_unknown(call: ServedCall) -> Response:
+    return Response(UNKNOWN, f"this server has no call {call.kind[:40]!r}".encode())
 
 
-def _unknown(kind: str) -> Response:
-    return Response(UNKNOWN, f"this server has no call {kind[:40]!r}".encode())
-
-
-def _failure(error: RequestError) -> Response:
-    status = _REFUSED if error.code is FailureCode.QUERY_RAISED else UNAVAILABLE
-    return Response(status, error.reason[:1000].encode(errors="backslashreplace"))
+async def _refuse_malformed(call: ServedCall) -> Response:
+    return Response(REFUSED, f"the request of the call {call.kind!r} is malformed".encode())

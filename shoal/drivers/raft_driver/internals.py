@@ -55,5 +55,4 @@ class Internals:
 
     def report_progress(self, ranges: Container[tuple[str | None, str | None]]) -> None:
         """Notify the idle watches of these ranges, if the history no longer has their start."""
-        if (hub := self._server._hub) is not None:
-            hub.report_progress(ranges)
+        self._server._watch_hub().report_progress(ranges)

@@ -1,0 +1,55 @@
+"""A call that a server has received, and not yet answered."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from shoal.drivers.http.frames import Response
+
+if TYPE_CHECKING:
+    from shoal.drivers.http.gathering import Group
+    from shoal.drivers.http.served_stream import ServedStream
+
+
+class ServedCall:
+    """One call. A task of its own answers it, or else the task of a `Group`.
+
+    Attributes:
+        is_whole: Whether the reply to a batch may be long.
+    """
+
+    __slots__ = ("data", "is_whole", "kind")
+
+    def __init__(self, kind: str, data: bytes, *, is_whole: bool) -> None:
+        self.kind, self.data, self.is_whole = kind, data, is_whole
+
+
+class StreamCall(ServedCall):
+    """A call on a stream. Only such a call can be a poll, or wait in a group.
+
+    Attributes:
+        request: While it is in a group, what its `data` has stated.
+        runner: The task or the group that will answer it.
+    """
+
+    __slots__ = ("number", "request", "runner", "stream")
+    request: Any
+
+    def __init__(self, stream: ServedStream, number: int, kind: str, data: bytes) -> None:
+        super().__init__(kind, data, is_whole=True)
+        self.stream, self.number = stream, number
+        self.runner: asyncio.Task[None] | Group | None = None
+
+    def cancel(self) -> None:
+        runner, self.runner = self.runner, None
+        assert runner is not None  # It has one from its dispatch until its response.
+        if isinstance(runner, asyncio.Future):
+            runner.cancel()
+        else:
+            runner.remove(self)
+
+
+#: Answers a call by itself.
+Handler: TypeAlias = Callable[[Any], Awaitable[Response]]
