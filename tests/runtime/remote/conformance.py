@@ -248,12 +248,54 @@ async def many_parties_pass_a_barrier_together_and_count(rig, p):
 async def a_lost_lock_cancels_its_block(rig, p):
     async def hold(store):
         async with store.lock(f"{p}lock"):
-            await store.delete_all(f"{p}lock")
+            await store.lock(f"{p}lock").revoke()
             await asyncio.Event().wait()
 
     async with rig.connect() as store:
-        with pytest.raises(shoal.LockLost):
+        with pytest.raises(shoal.LockLost, match="revoked"):
             await hold(store)
+
+
+@scenario
+async def a_revocation_ends_only_the_oldest_hold(rig, p):
+    async with rig.connect() as store, rig.connect() as operator:
+        for make, count in (
+            (lambda it: it.lock(f"{p}a", ttl=20), 1),
+            (lambda it: it.election(f"{p}b", ttl=20).lead(), 1),
+            (lambda it: it.semaphore(f"{p}c", 2, ttl=20), 2),
+            (lambda it: it.lock(f"{p}d", ttl=20, shared=True), 2),
+        ):
+            assert await make(operator).revoke() is None
+            oldest, *others = locks = [make(store) for _ in range(count)]
+            for lock in locks:
+                assert await lock.acquire()
+            token, successor = oldest.fencing, make(operator)
+
+            revoked = await make(operator).revoke()
+
+            assert revoked.state in {"holder", "leader"}
+            assert await oldest.wait_lost(20)
+            assert await successor.acquire(timeout=20)
+            assert successor.fencing > token
+            for lock in (*others, successor):
+                await lock.release()  # It would raise after a loss.
+
+
+@scenario
+async def a_revocation_spares_a_lock_with_a_longer_name(rig, p):
+    async with rig.connect() as store, store.lock(f"{p}a/b", ttl=20):
+        assert await store.lock(f"{p}a").revoke() is None
+
+
+@scenario
+async def a_locks_name_is_not_a_key(rig, p):
+    async with rig.connect() as store, rig.connect() as other:
+        for shared in (False, True):
+            async with store.lock(f"{p}cache", ttl=20, shared=shared):
+                assert await store.get(f"{p}cache") is None
+                await store.put(f"{p}cache", b"data", if_revision=0)
+                assert await store.delete(f"{p}cache")
+                assert not await other.lock(f"{p}cache").acquire(timeout=0)
 
 
 @scenario

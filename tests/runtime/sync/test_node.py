@@ -57,11 +57,11 @@ def test_a_watch_times_out_and_can_be_resumed(node: Node) -> None:
 @pytest.mark.slow
 def test_exiting_a_block_raises_if_its_lock_was_lost(node: Node) -> None:
     with (  # noqa: PT012
-        pytest.raises(shoal.LockLost, match="another client has deleted or acquired its key"),
+        pytest.raises(shoal.LockLost, match="another client has revoked it"),
         node.lock("job", ttl=3.0) as lock,
     ):
         assert lock.is_held
-        node.delete("job")
+        node.lock("job").revoke()
         while lock.is_held:
             time.sleep(0.01)
 

@@ -135,7 +135,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
             self.guard = threading.Lock()
             self.holders, self.threads, self.violations = [], [], []
             self.objects = {}  # reused, and shared between holders
-            self.deletions = 0
+            self.revocations = 0
 
         @property
         def active(self):
@@ -189,9 +189,11 @@ def test_blocks_overlap_only_after_a_loss(nodes):
 
         @rule()
         def lose(self):
-            self.deletions += 1
+            self.revocations += 1
             held = [each for each in self.holders if each.is_inside]
-            server.delete(self.name)
+            for _ in self.active:  # Each call ends one hold, and readers have several.
+                if any(each.hold() for each in held):
+                    server.lock(self.name, ttl=TTL).revoke()
             wait_until(lambda: not any(each.hold() for each in held), "the loss is not noticed")
 
         @rule()
@@ -215,7 +217,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
             assert not self.violations
             for holder in self.holders:
                 allowed = set() if holder.was_overlapped else {"released"}
-                allowed |= {"LockLost"} if self.deletions else set()
+                allowed |= {"LockLost"} if self.revocations else set()
                 allowed |= {"CancelledError"} if holder.is_cancelled else set()
                 allowed |= set() if holder.timeout is None else {"LockTimeout"}
                 assert holder.outcome in allowed

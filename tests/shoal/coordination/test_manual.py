@@ -51,7 +51,7 @@ def test_the_surrounding_program_runs(tmp_path, monkeypatch):
 
 def test_the_references_table_refuses_a_late_write(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    table, holders = blocks("reference/locks.md", "python")
+    table, holders, _ = blocks("reference/locks.md", "python")
     exec(table, names := {})
 
     @on_followers()
@@ -63,9 +63,21 @@ def test_the_references_table_refuses_a_late_write(tmp_path, monkeypatch, capsys
     with closing(names["db"]) as db:
         assert not names["add"](1, 0)  # the token of a lost hold
         test()
-        assert [capsys.readouterr().out] == blocks("reference/locks.md", "text")
+        assert capsys.readouterr().out == blocks("reference/locks.md", "text")[0]
         assert names["add"](5, names["token_b"])
         assert db.execute("SELECT balance FROM account").fetchall() == [(105,)]
+
+
+def test_the_references_example_revokes_a_hold(capsys):
+    @on_followers()
+    async def test(one):
+        source = blocks("reference/locks.md", "python")[-1]
+        code = compile(source, "locks.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        await eval(code, {"store": one})
+
+    test()
+
+    assert capsys.readouterr().out == blocks("reference/locks.md", "text")[-1]
 
 
 def test_the_guides_daily_job_runs_once_a_day_despite_restarts():

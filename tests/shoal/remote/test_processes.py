@@ -62,6 +62,18 @@ with shoal.sync.connect(URL) as store, store.lock("job"), store.view("") as view
 
 
 @on_loop
+async def test_a_forked_child_does_not_hold_its_parents_lock():
+    program = """
+with shoal.sync.connect(URL) as store, (lock := store.lock("job", ttl=60)) as hold:
+    state = lambda: hold.is_held, lambda: lock.is_held, lambda: hold.fencing > 0
+    fork(lambda: show(*state))
+    show(*state)
+"""
+    async with Servers() as servers:
+        assert await output(servers, program) == ["False"] * 3 + ["True"] * 3
+
+
+@on_loop
 async def test_a_forked_child_cannot_use_an_asyncio_client_of_its_parent():
     program = """
 async def main():

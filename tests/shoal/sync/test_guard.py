@@ -5,15 +5,13 @@ import contextvars
 import sys
 import threading
 import time
-from contextlib import asynccontextmanager
-from types import SimpleNamespace
 
 import pytest
 
 import kvstore as kv
 import shoal.sync
 from shoal import txn
-from tests.support.driver_recipes import Rig, run_virtually
+from tests.support.driver_recipes import on_a_thread
 
 pytestmark = pytest.mark.real_time
 
@@ -23,23 +21,6 @@ WRITES = {
     "delete_all": lambda store: store.delete_all("key"),
     "transact": lambda store: store.transact(txn.put("key", b"first")),
 }
-
-
-def on_a_thread(test):
-    """Call `test(store, cluster)`. The `cluster` has `rig`, and the coordinator `two`."""
-
-    @asynccontextmanager
-    async def serve():
-        async with Rig() as rig, rig.connect(grace=1) as one, rig.connect() as two:
-            cluster.rig, cluster.two = rig, two
-            yield one
-
-    def run():
-        with shoal.sync.DriverCoordinator(serve()) as store:
-            test(store, cluster)
-
-    cluster = SimpleNamespace()
-    run_virtually(lambda: asyncio.to_thread(run))
 
 
 def close_sessions(store):
