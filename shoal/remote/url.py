@@ -44,7 +44,7 @@ class Url(NamedTuple):
 def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
     """Parse the URL of a store.
 
-    >>> parse_url("etcd://root:secret@db1,[::1]:4001/")
+    >>> parse_url("etcd://root:secret@db1:2379,[::1]:4001/")
     etcd://db1:2379,[::1]:4001
     """
     if not isinstance(text, str):
@@ -64,17 +64,20 @@ def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
     path = ""
     if scheme in {"etcd", "etcds"} and (found := _PATH.fullmatch(hosts)):
         hosts, path = found[1], unquote(found[2], errors="surrogateescape")
-    addresses = []
+    addresses, have_ports = [], set()
     for part in hosts.split(","):
         host = re.sub(f"(?i)^{scheme}://", "", part.strip()).removesuffix("/")
         try:
             if not re.fullmatch(r"[\w.:%\[\]-]+", host):
                 raise ValueError(f"expected HOST or HOST:PORT, not {host!r}")  # noqa: TRY301
-            addresses.append(parse_address(host, PORTS[scheme]))
+            addresses.append(address := parse_address(host, PORTS[scheme]))
+            have_ports.add(address == parse_address(host, PORTS[scheme] + 1))
         except ValueError as error:
             # The reason quotes the host, which may be a part of a query or connection string.
             reason = _NO_QUERY if re.search("[?#=]", rest) else error
             raise ValueError(f"invalid URL {shown!r}: {reason}") from None
+    if len(have_ports) > 1:  # `a,b,c:7103` looks as if the port applied to all.
+        raise ValueError(f"invalid URL {shown!r}: give every host a port, or none")
     user, colon, password = credentials.partition(":")
     return Url(
         scheme,
