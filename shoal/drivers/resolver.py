@@ -55,9 +55,13 @@ class Resolver:
         found = self.start(address)
         return found.result() if found.done() else await asyncio.wrap_future(found)
 
+    def error(self, address: Address) -> str | None:
+        """Return why the latest look-up of an address has failed."""
+        return self._errors.get(address)
+
     def report_failure(self, machine: Machine, stream: int, to: Address, now: float) -> None:
         """Tell `machine` that `stream` did not open, and why if the name `to` does not resolve."""
-        error = self._errors.get(to)
+        error = self.error(to)
         if error and "error" in signature(machine.stream_closed).parameters:
             machine.stream_closed(stream, now, error=error)  # type: ignore[call-arg]
         else:
