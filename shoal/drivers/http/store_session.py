@@ -38,6 +38,10 @@ class StoreSession(HttpClient):
         return time.monotonic() >= self._gathers_from
 
     @property
+    def is_connected(self) -> bool:
+        return self._pool.is_connected
+
+    @property
     def is_swept(self) -> bool:
         """Whether the server that was last used has a `DriverCoordinator`."""
         return self._streams.is_swept

@@ -1,8 +1,8 @@
 """Carries each call of a client over its server's stream, or as a POST.
 
 A client posts until a response shows that the server has a stream. A single call therefore needs
-no upgrade, and servers of 2.0 and proxies without WebSockets work. A client of the store needs the
-stream at once, because only that has its other calls.
+no upgrade, and proxies without WebSockets work. A client of the store needs the stream at once,
+because only that has its other calls.
 """
 
 from __future__ import annotations
@@ -21,25 +21,30 @@ from shoal.base import timeouts
 from shoal.drivers.http.bodies import TooLarge
 from shoal.drivers.http.call import HttpCall, PostTask
 from shoal.drivers.http.frames import (
+    CALL_HEADER,
     CLUSTER_HEADER,
     EXECUTE,
+    LOCKOUT,
     LOST,
     OK,
+    PEEK,
+    QUERY,
     SMALL,
     Response,
     from_header,
 )
-from shoal.drivers.http.pool import PAUSE_MAX, NoUpgrade, Pool, connection_wait
+from shoal.drivers.http.pool import PAUSE_MAX, NoUpgrade, Pool, connection_wait, not_sent
 from shoal.drivers.http.stream import Stream
 
 _T = TypeVar("_T")
 
 #: Seconds until a refused stream is tried again, and between two looks at the certificate's files.
 _STREAM_AGAIN, _FILES_AGAIN = 60.0, 1.0
-_NO_STREAM: Final = (
-    "it has no stream ({}): the server must be later than 2.0, and a proxy must pass WebSockets"
-)
+_NO_STREAM: Final = "it has no stream ({}): a proxy must pass WebSockets"
 _NO_STORE: Final = Response(422, b"the server's application is not a `kvstore.Replica`")
+_TOO_LARGE: Final = Response(413, b"the request has over 64 KiB")
+#: The calls that a POST can carry.
+_POSTED: Final = (EXECUTE, QUERY, PEEK, LOCKOUT)
 _REPLACED: Final = "a restore has replaced this server's cluster"
 #: With these statuses, a proxy reports that its server is down.
 _DOWN: Final = (502, 503, 504)
@@ -193,6 +198,9 @@ class Streams:
             call.end(error)
 
     async def _post(self, call: HttpCall, carrier: PostTask, url: str, seconds: float) -> Response:
+        if call.kind not in _POSTED:
+            return _TOO_LARGE
+
         def on_part(size: int) -> None:
             carrier.part_at = time.monotonic()
             if size > SMALL:
@@ -201,6 +209,11 @@ class Streams:
         status, headers, body = await self.pool.post(
             call.name, call.kind, call.data, seconds, on_part
         )
+        if status == OK and (coding := headers.get("Content-Encoding", "identity")) != "identity":
+            raise OSError(f"a proxy has compressed the response with {coding[:30]!r}")
+        # A server of 3.0 runs each as a query, whose result is also right for `peek`.
+        if status == OK and call.kind == LOCKOUT and headers.get(CALL_HEADER) != LOCKOUT:
+            return _TOO_LARGE
         if (cluster := headers.get(CLUSTER_HEADER)) is not None:
             self._offered.setdefault(url, -inf)
         return Response(status, body, from_header(cluster or ""))
@@ -221,9 +234,9 @@ class Streams:
         if opening.cancelled() and stream is not None:  # It is no longer doubted.
             return stream
         if opening.cancelled() or not opening.done():
-            raise ConnectionRefusedError(self.pool.still_connecting())
+            raise not_sent(self.pool.still_connecting())
         if (error := opening.exception()) is not None:
-            raise ConnectionRefusedError(str(error) or "no response")
+            raise not_sent(str(error) or self.pool.still_connecting())
         return opening.result()
 
     async def _open(self, name: str, url: str) -> Stream | None:

@@ -454,7 +454,9 @@ async def test_a_handshake_that_hangs_leads_back_to_posts(is_upgraded, monkeypat
         for _ in range(3):
             await client.submit(COUNT)
         async with store_session([url], request_timeout=0.3) as other:
-            assert "still connecting" in str(await failure(other.query(READ)))
+            assert "ConnectTimeout: no response while connecting" in str(
+                await failure(other.query(READ))
+            )
 
 
 @pytest.mark.parametrize(
