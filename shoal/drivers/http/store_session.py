@@ -42,6 +42,11 @@ class StoreSession(HttpClient):
         return self._pool.is_connected
 
     @property
+    def is_connecting(self) -> bool:
+        """Whether it has no connection, and a call other than a command waits for one."""
+        return self._queries.is_connecting
+
+    @property
     def is_swept(self) -> bool:
         """Whether the server that was last used has a `DriverCoordinator`."""
         return self._streams.is_swept
