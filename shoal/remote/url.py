@@ -1,4 +1,7 @@
-"""The URL of a store: `SCHEME://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...][/PATH]`."""
+"""The URL of a store: `SCHEME://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...][/PATH]`.
+
+Either every host has a port, or none.
+"""
 
 from __future__ import annotations
 

@@ -286,14 +286,10 @@ async def test_a_client_sweeps_unless_its_server_has_a_coordinator(monkeypatch, 
     async with Servers() as servers:
         if has_coordinator:
             await servers.enter_async_context(shoal.DriverCoordinator(servers.servers["a"]))
-        async with servers.client_of(grace=0) as dead:
-            await dead.lock("order/1", ttl=1).acquire()
-        sweeps, store = [], await servers.store()
-        sweep = store._backend._sweep
-        store._backend._sweep = lambda: sweeps.append(None) or sweep()
+        sweeps = record((store := await servers.store())._backend, "_sweep")
 
-        async with store.lock("other"), store.view("order/") as view:
-            await view.wait_for(lambda keys: not keys, timeout=20)
+        async with store.lock("job"):
+            await (asyncio.sleep(0.3) if has_coordinator else until(lambda: len(sweeps) > 1))
 
         assert bool(sweeps) != has_coordinator
 
