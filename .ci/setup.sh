@@ -57,7 +57,7 @@ need_peers() {
 
 main_peers=(serf etcd-server etcd-client zookeeper postgresql pgbouncer bind9-dnsutils iproute2 nftables
   nginx)
-all_peers=("${main_peers[@]}" chromium clickhouse-server clickhouse-client default-jdk-headless
+all_peers=("${main_peers[@]}" busybox chromium clickhouse-server clickhouse-client default-jdk-headless
   golang-go golang-etcd-server-dev golang-github-samuel-go-zookeeper-dev libcurator-recipes-java)
 
 # Debian's Consul is too old.
@@ -68,6 +68,12 @@ need_consul() {
     once install_consul
     if [[ -x "$work/consul/bin/consul" ]]; then export SHOAL_CONSUL="$work/consul/bin/consul"; fi
   fi
+}
+
+# uWSGI has no wheel, so no extra includes it. It embeds the Python that builds it.
+need_uwsgi() {
+  debian gcc libc6-dev python3-dev
+  "$python" -m pip install --quiet uwsgi==2.0.31 || missing uWSGI
 }
 
 # need_platforms PACKAGE...: what checks the deployment files, and these further programs.

@@ -346,10 +346,9 @@ class BatchedSelector(selectors.SelectSelector):
         return readable, writable, []
 
 
-if sys.platform == "win32":
-    DefaultSelector = BatchedSelector
-else:
-    DefaultSelector = selectors.DefaultSelector
+def selector_class() -> type[selectors.BaseSelector]:
+    """Return the best selector. Do not keep the result, because gevent may yet replace it."""
+    return BatchedSelector if sys.platform == "win32" else selectors.DefaultSelector
 
 
 def run_server(main: Coroutine[Any, Any, _T]) -> _T:

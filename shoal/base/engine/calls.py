@@ -67,7 +67,7 @@ class Call(ABC):
         """Start the call, or fail the call with `NotRunning` if the I/O thread has stopped."""
         if self._engine.is_over:
             self._work.close()
-            self._reply(None, NotRunning("the member or node has left"))
+            self._reply(None, NotRunning("the coordinator, client or member has stopped"))
         else:
             self.task = asyncio.get_running_loop().create_task(self._run())
             self._engine.calls.add(self)
@@ -132,7 +132,7 @@ class CallbackCall:
         If the I/O thread has stopped, the waiting caller receives `NotRunning` instead.
         """
         if self._engine.is_over:
-            self._reply(None, NotRunning("the member or node has left"))
+            self._reply(None, NotRunning("the coordinator, client or member has stopped"))
             return
         try:
             self._pending = function(*arguments)

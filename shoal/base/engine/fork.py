@@ -4,6 +4,9 @@ A forked child inherits all file descriptors. If the child kept them open, a ser
 stay bound and its directory would stay locked, even after the parent had exited. In the child, this
 module therefore replaces Shoal's descriptors with `/dev/null`. A socket is replaced only if the
 event loop of the background I/O thread is monitoring that socket.
+
+uWSGI forks in C, and runs no hook of `os.register_at_fork`. Its workers therefore keep the
+descriptors, and only their process ID shows the fork.
 """
 
 from __future__ import annotations
@@ -12,11 +15,20 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from os import getpid  # not the simulated one of `shoal.testing`
 from typing import NoReturn
 from weakref import WeakMethod
 
 #: Any thread adds and removes items, each in one atomic operation.
 _held: dict[object, WeakMethod[Callable[[], Iterable[int]]]] = {}
+
+#: Has one item for each fork that led to this process.
+_forks: list[None] = []
+
+
+def this_process() -> tuple[int, int]:
+    """Return a value that no ancestor has had. A process ID alone can be reused."""
+    return len(_forks), getpid()
 
 
 def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
@@ -48,6 +60,7 @@ def _let_go() -> None:
 
 
 if hasattr(os, "register_at_fork"):  # pragma: no branch - Windows does not fork
+    os.register_at_fork(after_in_child=partial(_forks.append, None))
     os.register_at_fork(after_in_child=_let_go)
 
 

@@ -97,7 +97,7 @@ def test_a_packet_to_a_closed_port_does_not_fail_the_next_read():
 def test_the_engines_selector_takes_more_than_512_sockets():
     allow_many_files()
     with ExitStack() as stack:
-        selector = stack.enter_context(platforms.DefaultSelector())
+        selector = stack.enter_context(platforms.selector_class()())
         for _ in range(600):
             udp = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
             udp.bind(("127.0.0.1", 0))

@@ -31,3 +31,12 @@ def test_only_the_descriptors_of_live_owners_are_replaced(tmp_path, monkeypatch)
 def test_an_object_that_is_bound_to_its_process_cannot_be_pickled():
     with pytest.raises(TypeError, match="belongs to its process"):
         pickle.dumps(fork.ProcessBound())
+
+
+def test_a_fork_with_or_without_the_hook_makes_another_process(monkeypatch):
+    seen = [fork.this_process()]
+    monkeypatch.setattr(fork, "_forks", [*fork._forks, None])
+    seen.append(fork.this_process())
+    monkeypatch.setattr(fork, "getpid", lambda: 0)
+
+    assert len({*seen, fork.this_process(), fork.this_process()}) == 3
