@@ -64,6 +64,21 @@ def test_a_silent_replica_is_reported_unless_its_host_is():
     assert problems(hosts, "a") == "the host 'c' does not respond"
 
 
+def test_a_host_whose_replica_is_not_heard_is_not_ready():
+    hosts = Hosts()
+    hosts.lead("a")
+    lose(hosts, lambda source, to, data: source == "c" and b"heartbeat" not in data)
+    hosts.do("a", "submit", b"x")
+    hosts.run(4.0)
+    assert hosts.monitors["c"].why_not_ready() == ""
+    hosts.run(4.0)
+    assert "no progress of this host's replica" in hosts.monitors["c"].why_not_ready()
+
+    del hosts.send
+    hosts.run(5.0)
+    assert hosts.monitors["c"].why_not_ready() == ""
+
+
 def test_a_group_that_stays_without_a_leader_is_reported():
     hosts = Hosts()
     for name in "ab":

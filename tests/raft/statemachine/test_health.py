@@ -105,3 +105,13 @@ def test_a_failed_comparison_is_reported(servers, monkeypatch):
     monkeypatch.setattr(ReplicatedStateMachine, "digest_comparison", comparison)
 
     assert texts(servers.follower) == ["differs from 'b'"]
+
+
+def test_a_follower_that_is_not_heard_is_not_ready_after_five_timeouts(servers, monkeypatch):
+    follower = servers.follower
+    monkeypatch.setattr(Raft, "_unheard_for", 5.0)
+    assert follower.why_not_ready(servers.now, has_caught_up=True) == ""
+
+    monkeypatch.setattr(Raft, "_unheard_for", 5.1)
+    assert follower.why_not_ready(servers.now, has_caught_up=True) == follower.link_problem
+    assert "no progress of this server for over 5 s" in follower.link_problem

@@ -21,8 +21,8 @@ async def test_replicas_that_all_differ_are_a_problem_until_they_agree(cluster):
     async with Servers(Digested, settings=Settings(digest_interval=1)) as servers:
         await servers.form()
         for values, disputed in ((1, 2, 3), 1), ((1, 1, 1), 0):
-            for name, value in zip(NAMES, values, strict=True):
-                servers.applications[name].value = value
+            for name, total in zip(NAMES, values, strict=True):
+                servers.applications[name].value = total
             await asyncio.sleep(8)
 
             for server in servers.drivers.values():

@@ -39,6 +39,28 @@ async def test_progress_pauses_while_the_server_is_cut_off(cluster, role):
     await watcher
 
 
+@virtual
+async def test_a_follower_that_cannot_send_is_not_ready_and_reports_no_progress(cluster):
+    async with Servers(kv.Replica) as servers:
+        leader, follower, _ = await servers.form()
+        server, kinds = servers[follower], []
+        watcher = asyncio.create_task(failure(follow(server, kinds, progress_interval=1)))
+        await asyncio.sleep(2)
+        for seconds, is_ready in (4, True), (4, True), (7, False):
+            send, server._runner._send = server._runner._send, lambda *_: None
+            await servers[leader].submit(put("other"))
+            await asyncio.sleep(seconds - 1.5)
+            kinds.clear()
+            await asyncio.sleep(1.5)
+
+            assert server.status().is_ready == ("progress" in kinds) == is_ready
+            assert ("check the link to the leader" in str(server.status().problems)) != is_ready
+            server._runner._send = send
+            await asyncio.sleep(2)
+            assert server.why_not_ready() == ""
+    await watcher
+
+
 @pytest.mark.parametrize("is_told", [True, False])
 @virtual
 async def test_a_watch_raises_on_a_removed_server(cluster, is_told):
