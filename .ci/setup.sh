@@ -70,10 +70,10 @@ need_consul() {
   fi
 }
 
-# uWSGI has no wheel, so no extra includes it. It embeds the Python that builds it.
+# uWSGI has no wheel, so no extra includes it. Its build can fail with several threads.
 need_uwsgi() {
   debian gcc libc6-dev python3-dev
-  "$python" -m pip install --quiet uwsgi==2.0.31 || missing uWSGI
+  CPUCOUNT=1 "$python" -m pip install --quiet uwsgi==2.0.31 || missing uWSGI
 }
 
 # need_platforms PACKAGE...: what checks the deployment files, and these further programs.
