@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -286,12 +287,13 @@ async def test_a_client_sweeps_unless_its_server_has_a_coordinator(monkeypatch, 
     async with Servers() as servers:
         if has_coordinator:
             await servers.enter_async_context(shoal.DriverCoordinator(servers.servers["a"]))
-        sweeps = record((store := await servers.store())._backend, "_sweep")
+        store = await servers.store()
+        sweep = store._backend._sweep = AsyncMock(wraps=store._backend._sweep)
 
         async with store.lock("job"):
-            await (asyncio.sleep(0.3) if has_coordinator else until(lambda: len(sweeps) > 1))
+            await (asyncio.sleep(0.3) if has_coordinator else until(lambda: sweep.call_count > 1))
 
-        assert bool(sweeps) != has_coordinator
+        assert sweep.called != has_coordinator
 
 
 @pytest.mark.parametrize("is_remote", [True, False])
