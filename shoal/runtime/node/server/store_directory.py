@@ -28,9 +28,9 @@ from attrs import evolve
 
 from raft import Stored
 from raft.discovery.bootstrap import BootstrapState
-from raft.wal import Files, WalDamaged, read_log
-from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
+from raft.wal import WalDamaged, read_log
 from shoal.base.platforms import RENAMES_OPEN_FILES, sync_path
+from shoal.disk.layout import has_log
 from shoal.disk.log_directory import Directory, LogDirectory
 from shoal.errors import CannotStart
 from shoal.runtime.node.cluster.lineage import numeric_id
@@ -64,12 +64,13 @@ def open_store(
 
     Raises:
         CannotStart: The directory is damaged, and its contents cannot be restored from other
-            servers.
+            servers. Also raised if its parent is the directory of a toolkit server.
         DirectoryInUse: Another server uses the directory.
         raft.wal.WalForeign: A file belongs to another log, or was written by a later version.
         OSError: The disk failed.
     """
     finish_replacement(path)
+    refuse_toolkit_log(path.parent, path)
     try:
         log, bootstrap = _open(path, name)
     except WalDamaged as damage:
@@ -83,6 +84,15 @@ def open_store(
             bootstrap.write(evolve(memory, cluster=numeric_id(memory.cluster)))
         skip_lost_numbers(log, memory.id, empty)
     return _open(path, name)
+
+
+def refuse_toolkit_log(directory: Path, store: Path) -> None:
+    """Raise `CannotStart` if a new log in `store` would hide another in the data directory."""
+    if has_log(directory) and not has_log(store):
+        raise CannotStart(
+            f"{directory} has the log of another kind of server, such as `python -m shoal.server`:"
+            " start that server, or pass another directory"
+        )
 
 
 def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: Stored) -> None:
@@ -157,7 +167,7 @@ def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
     with closing(Directory(path)) as files:
         state = read_bootstrap_state(files)
         # Opening the log writes to the directory, so check for the common mismatches first.
-        if not _has_log(files):
+        if not has_log(path):
             check_bootstrap_state(state, b"no log", Stored())
         elif state is None or not state.cluster:
             check_bootstrap_state(state, b"", read_log(files).stored)
@@ -168,11 +178,6 @@ def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
     except BaseException:
         log.close()
         raise
-
-
-def _has_log(files: Files) -> bool:
-    names = files.names()
-    return bool(WATERMARK in names or segment_numbers(names) or snapshot_names(names))
 
 
 def _replace_damaged(path: Path, name: str, damage: WalDamaged) -> None:

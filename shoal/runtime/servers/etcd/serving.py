@@ -20,6 +20,7 @@ from shoal.base.net.addresses import format_address
 from shoal.base.net.sockets import unix_listener
 from shoal.errors import CannotStart
 from shoal.runtime.net.local_address import has
+from shoal.runtime.node.server.store_directory import refuse_toolkit_log
 from shoal.runtime.servers.common.faults import Faults
 from shoal.runtime.servers.common.server import FrontendServer, bind, listening
 from shoal.runtime.servers.etcd.cluster_token import ClusterToken
@@ -96,6 +97,7 @@ class Server(FrontendServer):
         settings = self.settings
         self._leaving = None  # a restarted server must detect its removal again
         refuse_foreign(settings.data_dir)
+        refuse_toolkit_log(settings.data_dir, settings.data_dir / "store")
         for warning in settings.warnings:
             LOGGER.warning("%s: %s", settings.name, warning)
         # Bind first, so that the node can announce the ports that were chosen.

@@ -11,6 +11,7 @@ from raft.discovery.peers import server_name
 from shoal.base.net.addresses import format_address
 from shoal.errors import CannotStart
 from shoal.metrics.serving import metrics_at, serve_pages
+from shoal.runtime.node.server.store_directory import refuse_toolkit_log
 from shoal.runtime.servers.common.faults import Faults
 from shoal.runtime.servers.common.server import FrontendServer, bind, listening
 from shoal.runtime.servers.zookeeper.clients.connection import Connection
@@ -76,6 +77,7 @@ class Server(FrontendServer):
         for warning in settings.warnings:
             LOGGER.warning("%s", warning)
         _refuse_unimported_data(settings)
+        refuse_toolkit_log(settings.directory, settings.state_directory / "store")
         tls = None if settings.client_tls is None else settings.client_tls.context()
         ports = ("clientPort", settings.client, None), ("secureClientPort", settings.secure, tls)
         bound = [
