@@ -7,10 +7,10 @@ if [ $# -gt 0 ]; then
 fi
 mkdir -m 700 secrets
 cd secrets
-openssl rand -hex 32 >key
+(umask 077; openssl rand -hex 32 >key)
 for role in server client; do
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 \
-    -subj /CN=$role -keyout $role.key -out $role.crt
+    -subj /CN=$role -addext subjectAltName=DNS:$role -keyout $role.key -out $role.crt
 done
 # The folder keeps other users out. Compose mounts each file as it is, for the container's user.
 chmod 644 ./*

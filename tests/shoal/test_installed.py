@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from tests.manual import blocks
+from tests.support.guide_service import four_ports
 from tests.support.ports import free_port
 from tests.support.reports import copy_folder, free_network
 from tests.support.waiting import wait_until
@@ -83,6 +84,9 @@ def test_an_installed_shoal_runs_the_main_job(
         told = run(*line, *MAIN_JOB, folder=elsewhere)
         assert "all members know each other" in told
         assert re.search(r"^shoal-2 .* left$", told, re.MULTILINE)
+    line = [programs / "python", "-m", "shoal.server", "--dev"]
+    told = subprocess.run(line, cwd=elsewhere, env=ENVIRONMENT, capture_output=True, check=False)
+    assert told.stderr.endswith(b"needs Shoal's extra `http`: run `pip install aiohttp`\n")
     assert list(elsewhere.iterdir()) == []
 
     question = "import shoal; print(shoal.__version__, shoal.__path__[0])"
@@ -129,6 +133,7 @@ def test_the_toolkit_runs_without_the_runtime(sources, tmp_path, monkeypatch):
             wait_for("with leader")
         start(reports, "server.py", "a", f"{host}:7900", "--alone")("is saved")
         assert run(python, "client.py", f"https://{host}:7903", folder=reports) == "visit 1\n"
+        start(tmp_path, "-m", "shoal.server", "--dev", str(four_ports() + 3))("caught up")
 
 
 @pytest.mark.parametrize(

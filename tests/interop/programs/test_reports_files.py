@@ -1,13 +1,15 @@
 """systemd and Compose accept the files of `examples/reports`."""
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.interop.programs.running import conda_forge, environment, find
-from tests.support.reports import FOLDER, copy_folder
+from tests.support.guide_service import block
+from tests.support.reports import DEPLOYMENT, FOLDER, copy_folder
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]
 
@@ -26,10 +28,14 @@ def output_of(folder, *command, **variables):
     return done.stdout
 
 
-def test_systemd_accepts_the_unit(tmp_path):
+@pytest.mark.parametrize(
+    "unit",
+    [(FOLDER / "reports.service").read_text(), block(DEPLOYMENT, "ExecStart", "ini")],
+    ids=["reports", "shoal"],
+)
+def test_systemd_accepts_the_unit(unit, tmp_path):
     program = find("systemd-analyze", "apt-get install systemd")
-    unit = (FOLDER / "reports.service").read_text()
-    (tmp_path / "reports.service").write_text(unit.replace("/opt/reports/bin/python", "/bin/true"))
+    (tmp_path / "reports.service").write_text(re.sub(r"/opt/\w+/bin/python", "/bin/true", unit))
 
     assert output_of(tmp_path, program, "verify", tmp_path / "reports.service") == ""
 
