@@ -196,8 +196,8 @@ def test_join_tries_every_key():
 
 @pytest.mark.parametrize("form", ["{}, {}", "shoal://{},{}/"])
 def test_every_command_accepts_several_addresses(form, tmp_path, monkeypatch):
-    for module in ("kv.actions", "store.connection"):
-        monkeypatch.setattr(f"shoal.runtime.command.{module}.run", asyncio.run)
+    for module in ("command.kv.actions", "runtime.command.store.connection"):
+        monkeypatch.setattr(f"shoal.{module}.run", asyncio.run)
     rotation = "rotate-key --bind 127.0.0.1:0"
 
     async def story():
