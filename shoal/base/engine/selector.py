@@ -43,7 +43,7 @@ class Selector(selectors.BaseSelector):
         _set_running_loop(None)
         self._lock.release()
         try:
-            return super().select(timeout)  # type: ignore[safe-super]
+            return super().select(timeout)
         finally:
             if getpid() != self._process:
                 # A child must neither read its parent's answers nor renew its holds. An exception
