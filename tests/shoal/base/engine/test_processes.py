@@ -43,8 +43,9 @@ def test_a_child_of_a_fork_in_c_refuses_the_parents_engine_and_starts_its_own():
             try:
                 return engine.ask(lambda: "inherited")
             except NotRunning:
+                own = backend.acquire_thread()
                 backend.release_thread(engine)
-                return backend.acquire_thread().ask(lambda: "own")
+                return own.ask(lambda: "own")
 
         engine = backend.acquire_thread()
         time.sleep(0.2)  # The thread must not be waiting for the GIL during the fork.
