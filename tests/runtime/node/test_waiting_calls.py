@@ -49,6 +49,6 @@ def test_waiting_for_a_lock_or_for_members_is_logged(
         play(story)
     waits = [line for line in caplog.messages if "wait" in line]
     assert waits == [
-        "web: waiting for the lock 'job', held by n1",
+        "web: waiting for the lock 'job'",
         "web: waiting for 3 members; current members: n1, web",
     ]

@@ -24,7 +24,7 @@ def test_leadership_and_losses_are_logged_and_counted(node, caplog):
         pass
     for lock, prefix in (
         (node.election("boss").lead(), "\0shoal/election/"),
-        (node.lock("a"), "a"),
+        (node.lock("a"), "\0shoal/lock/"),
     ):
         lock.acquire()
         node.delete_all(prefix)

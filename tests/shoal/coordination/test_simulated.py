@@ -329,14 +329,13 @@ def own_member_only(self, peers):
 
 
 NO_LINE = claim.Claim, "_blocker", lambda *_: None
-NO_KEY = ShoalBackend, "has_key_locks", False
 NO_WAKING = claim.Claim, "_advance", never
 
 #: For each check: the patches that make its recipe unsafe, and those that stop its progress.
 MISTAKES = {
-    lock: ([NO_LINE, NO_KEY], [NO_WAKING]),
-    blocking_lock: ([NO_LINE, NO_KEY], [NO_WAKING]),
-    shared_lock: ([NO_LINE, NO_KEY], [NO_WAKING]),
+    lock: ([NO_LINE], [NO_WAKING]),
+    blocking_lock: ([NO_LINE], [NO_WAKING]),
+    shared_lock: ([NO_LINE], [NO_WAKING]),
     semaphore: ([NO_LINE], [NO_WAKING]),
     election: ([NO_LINE], [NO_WAKING]),
     counter: ([(api, "increment", read_then_write)], [(api, "increment", never)]),
@@ -373,7 +372,7 @@ def test_a_recipe_is_safe_and_makes_progress_on_a_driver(check, monkeypatch):
 
 @pytest.mark.slow
 def test_locks_need_only_the_portable_part_of_the_store_interface(monkeypatch):
-    monkeypatch.setattr(*NO_KEY)
+    monkeypatch.setattr(ShoalBackend, "is_kvstore", False)
     shoal.testing.faults(seeds=SEEDS)(shared_lock)()
 
 
