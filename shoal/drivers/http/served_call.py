@@ -4,13 +4,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from shoal.drivers.http.frames import Response
 
-if TYPE_CHECKING:
-    from shoal.drivers.http.gathering import Group
-    from shoal.drivers.http.served_stream import ServedStream
+#: Answers a call by itself.
+Handler: TypeAlias = Callable[[Any], Awaitable[Response]]
+
+
+class Responder(Protocol):
+    """The stream on which a call has arrived."""
+
+    def respond(self, call: StreamCall, status: int, body: bytes) -> None: ...
+    def answer_alone(self, call: StreamCall, handler: Handler) -> None: ...
+    async def send_part(self, call: StreamCall, part: bytes) -> None: ...
+
+
+class SharedRunner(Protocol):
+    """The group in which a call waits."""
+
+    def remove(self, call: StreamCall) -> None: ...
 
 
 class ServedCall:
@@ -37,10 +50,10 @@ class StreamCall(ServedCall):
     __slots__ = ("number", "request", "runner", "stream")
     request: Any
 
-    def __init__(self, stream: ServedStream, number: int, kind: str, data: bytes) -> None:
+    def __init__(self, stream: Responder, number: int, kind: str, data: bytes) -> None:
         super().__init__(kind, data, is_whole=True)
         self.stream, self.number = stream, number
-        self.runner: asyncio.Task[None] | Group | None = None
+        self.runner: asyncio.Task[None] | SharedRunner | None = None
 
     def cancel(self) -> None:
         runner, self.runner = self.runner, None
@@ -49,7 +62,3 @@ class StreamCall(ServedCall):
             runner.cancel()
         else:
             runner.remove(self)
-
-
-#: Answers a call by itself.
-Handler: TypeAlias = Callable[[Any], Awaitable[Response]]
