@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import subprocess
 import sys
@@ -12,15 +13,17 @@ import pytest
 from hypothesis import settings
 
 from shoal.testing.sim.fault_plan import KINDS
+from tests.runtime.testing.support import write_module
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "how-to" / "testing.md").read_text()
-BLOCKS = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+SHOP, *BLOCKS = re.findall(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda block: block.split("def test_")[-1][:20])
-def test_an_example_passes(block: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_example_passes(block, monkeypatch, request, tmp_path):
+    write_module(monkeypatch, tmp_path, "shop", SHOP)
     monkeypatch.setenv("SHOAL_SEED", "1")
     before = settings.get_current_profile_name()
     settings.register_profile("few", max_examples=3)
@@ -29,9 +32,29 @@ def test_an_example_passes(block: str, monkeypatch: pytest.MonkeyPatch) -> None:
         names: dict[str, Any] = {"__name__": __name__}
         exec(block, names)
         (test,) = (value for name, value in names.items() if name.startswith("test_"))
-        test()
+        needs_server = "shoal_server" in inspect.signature(test).parameters
+        test(request.getfixturevalue("shoal_server")) if needs_server else test()
     finally:
         settings.load_profile(before)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("right", "wrong", "message"),
+    [
+        ('get("last-seat")', 'get("last-seat", stale=True)', "printed more than once"),
+    ],
+    ids=["stale read"],
+)
+def test_the_first_test_under_faults_finds_a_bug(right, wrong, message, monkeypatch, tmp_path):
+    monkeypatch.setattr("shoal.testing.runner.decorator.TRIES", 0)  # no shrinking
+    source = "from contextlib import nullcontext, suppress\n" + SHOP.replace(right, wrong)
+    write_module(monkeypatch, tmp_path, "shop", source)
+    names = {"__name__": __name__}
+    exec(BLOCKS[1], names)
+
+    with pytest.raises(AssertionError, match=message):
+        names["test_each_guest_keeps_a_seat_of_their_own"]()
 
 
 @pytest.mark.slow
