@@ -10,7 +10,8 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, Final, TypeVar
 
 from kvstore.change import Event
-from kvstore.commands import Command, Range
+from kvstore.commands import Command, Delete, Put, Range, SessionOpen, Txn
+from kvstore.keys import HIDDEN
 from kvstore.replica import Replica
 from raft import Config
 from raft.statemachine import MemoryStorage
@@ -31,6 +32,16 @@ _T = TypeVar("_T")
 
 _PEER_PORT, _CLIENT_PORT = 7000, 7001
 _CONFIG: Final = Config(election_timeout=1.0, heartbeat_interval=1.0 / HEARTBEATS)
+
+_TICKETS: Final = tuple(f"{HIDDEN}shoal/{kind}/" for kind in ("lock", "election", "semaphore"))
+
+
+def _is_bookkeeping(command: Command) -> bool:
+    """Return whether a write takes or releases a lock. Shoal itself handles the loss of those."""
+    parts = command.then if isinstance(command, Txn) else ()
+    return isinstance(command, SessionOpen) or any(
+        isinstance(each, Put | Delete) and each.key.startswith(_TICKETS) for each in parts
+    )
 
 
 class ToolkitCluster(HostedStore):
@@ -160,7 +171,7 @@ class SimulatedHttpBackend(HttpBackend):
         return answer if replica is None else replica.query(data)
 
     async def _submit(self, command: Command, data: bytes) -> bytes:
-        if self._host.is_ambushed(WRITING):
+        if self._host.is_ambushed(WRITING) and not _is_bookkeeping(command):
             self._host.strike(WRITING, "as it sends a write")
         result, world = await super()._submit(command, data), self._host.world
         lost = world.injected["response"]

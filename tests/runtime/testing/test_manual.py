@@ -38,13 +38,18 @@ def test_an_example_passes(block, monkeypatch, request, tmp_path):
         settings.load_profile(before)
 
 
+PUT = 'await store.put(f"guests/{guest}", b"%d" % seat)'
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("right", "wrong", "message"),
     [
         ('get("last-seat")', 'get("last-seat", stale=True)', "printed more than once"),
+        (PUT, f"with suppress(shoal.ShoalError): {PUT}", "values were lost"),
+        ('store.lock("seats")', "nullcontext()", "printed more than once"),
     ],
-    ids=["stale read"],
+    ids=["stale read", "swallowed error", "no lock"],
 )
 def test_the_first_test_under_faults_finds_a_bug(right, wrong, message, monkeypatch, tmp_path):
     monkeypatch.setattr("shoal.testing.runner.decorator.TRIES", 0)  # no shrinking
