@@ -2,8 +2,7 @@
 
 Each client has its own connections, and increments its own key every 5 s. All clients start at
 once. Then all servers are killed, and start again after 2 s. The stored counts are checked in the
-end. A registered client also keeps a key with a TTL of 30 s, and watches a quiet prefix. The
-columns are:
+end. The columns are:
 
     99 %   seconds from the event until that many clients have completed a write
     rate   seconds until every 5 s have 90 % of the usual writes, for 15 s
@@ -18,13 +17,8 @@ from tests.benchmarks.tables import rounded
 from tests.benchmarks.tls_clients import EVERY
 from tests.benchmarks.tls_cluster import Cluster
 
-#: The systems of `tls_clients`, with their titles and the sizes of their crowds.
-SYSTEMS = {
-    "Shoal": ("`HttpClient`", 2000),
-    "etcd": ("etcd", 2000),
-    "registered": ("`connect`, registered", 500),
-    "etcd, registered": ("etcd, registered", 500),
-}
+#: The systems of `tls_clients`, with their titles.
+SYSTEMS = {"Shoal": "`HttpClient`", "etcd": "etcd"}
 #: Seconds for which the rate must hold.
 STEADY = 15
 
@@ -74,7 +68,7 @@ def crowd(system, size, limit):
         clients = cluster.clients("crowd", size)
         assert clients.stdout.readline() == "ready\n"
         for event in "start", "restart":
-            yield event, SYSTEMS[system][0], *observe(event, cluster, clients, size, limit)
+            yield event, SYSTEMS[system], *observe(event, cluster, clients, size, limit)
         clients.stdin.write("\n")
         while isinstance(wrong := json.loads(clients.stdout.readline()), list):
             pass
@@ -83,5 +77,5 @@ def crowd(system, size, limit):
 
 def table(is_quick):
     yield "Event", "System", "99 % have written, s", "Rate recovered, s", "Servers' CPU, ms"
-    for system, (_, size) in SYSTEMS.items():
-        yield from crowd(system, *((4, 1) if is_quick else (size, 45)))
+    for system in SYSTEMS:
+        yield from crowd(system, *((4, 1) if is_quick else (2000, 45)))

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import os
+import time
 from collections.abc import Iterable
-from pathlib import Path
 
 
 def used(processes: Iterable[int]) -> float:
     """Return the total CPU seconds that the processes with these IDs have used."""
-    ticks = 0
-    for process in processes:
-        fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    # This is Linux's ID of a process's CPU clock. /proc counts only hundredths of a second.
+    return sum(time.clock_gettime(~process << 3 | 2) for process in processes)

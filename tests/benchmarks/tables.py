@@ -30,6 +30,7 @@ TABLES = {
     "computing-thread": _table("timed", "bench_computing_thread"),
     "client-rates": _table("timed", "bench_tls_rates", *REMOTE),
     "crowd": _table("timed", "bench_tls_crowd", *REMOTE),
+    "idle-crowd": _table("timed", "bench_idle_crowd", *REMOTE),
     "snapshots": _table("timed", "snapshot_pause"),
     "groups": _table("timed", "bench_groups"),
     "large-pool": _table("timed", "bench_large_pool", "Serf"),

@@ -29,8 +29,6 @@ from shoal.drivers.http import HttpClient
 #: Seconds between two writes of a client in a crowd.
 EVERY = 5
 FILES = "server.crt", "client.crt", "client.key"
-#: The seconds of a registration, which is renewed four times as often.
-TTL = 30
 
 
 class Shoal:
@@ -99,34 +97,6 @@ class Blocking(Connect):
         return getattr(self.store, name)(*arguments)
 
 
-class Holding:
-    """A client whose first write ends only once `hold` has set `is_held`."""
-
-    holder = None
-
-    async def count(self, key):
-        await super().count(key)
-        if self.holder is None:
-            self.is_held, self.holder = asyncio.Event(), asyncio.create_task(self.hold(key))
-        await self.is_held.wait()
-
-
-class Registered(Holding, Connect):
-    """A `Connect` with a registration and a view."""
-
-    async def hold(self, key):
-        while True:
-            try:
-                async with (
-                    self.store.register(f"members/{key}", b"here", ttl=TTL),
-                    self.store.view("settings/"),
-                ):
-                    self.is_held.set()
-                    await asyncio.Event().wait()
-            except shoal.ShoalError:
-                await asyncio.sleep(1)
-
-
 class Etcd:
     """A gRPC channel of its own, to the first server that responds. A key's version counts."""
 
@@ -176,34 +146,10 @@ class Etcd:
         return (await self.entries(key))[0].value
 
 
-class RegisteredEtcd(Holding, Etcd):
-    """An `Etcd` with a leased key and a watch."""
-
-    async def hold(self, key):
-        pb, channel = self.pb, self.channel
-        self.methods["LeaseGrant"] = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
-        settings = {"key": b"settings/", "range_end": b"settings0"}
-        follow = pb.WatchRequest(create_request=pb.WatchCreateRequest(**settings))
-        lease = None
-        while True:
-            try:
-                if lease is None:
-                    granted = await self.call("LeaseGrant", pb.LeaseGrantRequest(TTL=TTL))
-                    id_ = pb.LeaseGrantResponse.FromString(granted).ID
-                    await self.call("Put", pb.PutRequest(key=f"members/{key}".encode(), lease=id_))
-                    await self.call("Range", pb.RangeRequest(**settings))
-                    lease = pb.LeaseKeepAliveRequest(ID=id_).SerializeToString()
-                watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(wait_for_ready=True)
-                await watch.write(follow.SerializeToString())
-                await watch.read()
-                renewals = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")()
-                self.is_held.set()
-                while True:
-                    await renewals.write(lease)
-                    await renewals.read()
-                    await asyncio.sleep(TTL / 4)
-            except (CommandFailed, self.error, asyncio.InvalidStateError):
-                await asyncio.sleep(1)
+def act_as_separate_hosts():
+    gc.disable()  # Separate clients would not pause together,
+    sslproto.SSLProtocol.max_size = 16384  # nor clear 256 KiB each on one core,
+    asyncio.all_tasks = lambda: {asyncio.current_task()}  # nor look through each other's tasks.
 
 
 async def crowd(connect, size):
@@ -225,9 +171,7 @@ async def crowd(connect, size):
             count = await reader.counted(str(number))
         return not acknowledged[number] <= count <= possible[number]
 
-    gc.disable()  # Separate clients would not pause together,
-    sslproto.SSLProtocol.max_size = 16384  # nor clear 256 KiB each on one core,
-    asyncio.all_tasks = lambda: {asyncio.current_task()}  # nor look through each other's tasks.
+    act_as_separate_hosts()
     acknowledged, possible, last = ([0] * size for _ in range(3))
     clients = [connect() for _ in range(size)]
     print("ready", flush=True)
@@ -290,9 +234,7 @@ SYSTEMS = {
     "Shoal": Shoal,
     "connect": Connect,
     "blocking": Blocking,
-    "registered": Registered,
     "etcd": Etcd,
-    "etcd, registered": RegisteredEtcd,
 }
 
 

@@ -1,7 +1,7 @@
 """Three servers with mutual TLS for their clients: `examples/reports`, or real etcd.
 
-`tls_clients` has the clients, and etcd's use grpcio. All settings are the defaults. OpenSSL is
-pinned to X25519, because a system's settings can triple the cost of a handshake.
+`tls_clients` and `idle_clients` have the clients, and etcd's use grpcio. All settings are the
+defaults. OpenSSL is pinned to X25519, because a system's settings can triple a handshake's cost.
 
 All servers share the first core, so each is slower than on a host of its own. All clients share the
 last, which real ones would not.
@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-from tests.benchmarks import tls_clients
+from tests.benchmarks import idle_clients, tls_clients
 from tests.support.guide_service import four_ports
 from tests.support.reports import copy_folder
 from tests.support.source import ROOT
@@ -30,13 +30,14 @@ class Cluster(ExitStack):
 
     def __init__(self, system):
         super().__init__()
-        self.system, self.is_etcd, self.servers = system, system.startswith("etcd"), []
+        self.system, self.is_etcd, self.servers = system, system == "etcd", []
         self.ports = {name: four_ports() for name in "abc"}
         self.urls = {name: f"https://127.0.0.1:{port + 3}" for name, port in self.ports.items()}
         root = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.folder = folder = copy_folder(root / "reports")
         shutil.copytree(folder / "secrets", folder, dirs_exist_ok=True)
-        shutil.copy(tls_clients.__file__, folder)
+        for program in tls_clients, idle_clients:
+            shutil.copy(program.__file__, folder)
         (folder / "openssl.cnf").write_text(X25519)
         self.environment = os.environ | {"PYTHONPATH": str(ROOT), "OPENSSL_CONF": "openssl.cnf"}
 
@@ -83,6 +84,6 @@ class Cluster(ExitStack):
             url = f"http://127.0.0.1:{port + 2}/{path}"
             wait_until(lambda url=url: opener.open(url, timeout=2), ignore=OSError).close()
 
-    def clients(self, *arguments):
-        command = [sys.executable, "tls_clients.py", self.system, ",".join(self.urls.values())]
+    def clients(self, *arguments, program="tls_clients.py"):
+        command = [sys.executable, program, self.system, ",".join(self.urls.values())]
         return self.spawn([*command, *arguments], max, stdin=-1, stdout=-1, bufsize=1)
