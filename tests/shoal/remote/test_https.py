@@ -94,6 +94,7 @@ async def test_a_start_that_has_failed_names_the_cause_and_can_be_repeated():
         with pytest.raises(shoal.NotRunning, match="was not started"):
             await store.get("key")
         await servers.open("a")
+        store._backend._options = store._backend._options._replace(timeout=30)
 
         async with store, store.lock("job"):
             with pytest.raises(RuntimeError, match="already been started"):
@@ -312,7 +313,9 @@ async def test_a_blocking_query_returns_after_a_change(is_remote):
 
 @pytest.mark.parametrize("shared", [False, True])
 @on_loop
-async def test_a_waiter_needs_one_request_for_its_turn(shared):
+async def test_a_waiter_needs_one_request_for_its_turn(shared, monkeypatch):
+    monkeypatch.setattr(http_backend, "_FIRST_SWEEP", 3600)  # A sweep would also read.
+
     async def take_turn(number, store):
         async with store.lock("job", ttl=60, shared=shared and number == 2) as hold:
             turns.append((hold.fencing, number))
