@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from hypothesis import Phase, find, given, settings
+from hypothesis import Phase, find, given, seed, settings
 from hypothesis import strategies as st
 
 import shoal
@@ -145,7 +145,8 @@ def test_the_statistics_show_overlaps_losses_clocks_and_snapshots(monkeypatch):
     async def put(node):
         await node.put("key", b"")
 
-    @settings(max_examples=40, derandomize=True, database=None)
+    @seed(0)
+    @settings(max_examples=40, database=None)
     @given(scenarios(calls(put)))
     def run(scenario):
         play(scenario, scenario.run)
