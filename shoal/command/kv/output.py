@@ -69,7 +69,7 @@ def print_all_contenders(found: Mapping[str, Sequence[Contender]]) -> int:
 def print_revoked(name: str, holder: Contender | None) -> int:
     """Print whose hold was revoked; return the exit code, which is 1 if there was no holder."""
     if holder is None:
-        print(f"nobody holds the lock {name!r}", file=sys.stderr)
+        print(f"nobody holds {name!r}", file=sys.stderr)
         return 1
     print(f"revoked {name!r} from {shown(holder.value)} (session {printable(holder.session)})")
     return 0
