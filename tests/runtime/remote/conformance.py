@@ -271,10 +271,12 @@ async def a_revocation_ends_only_the_oldest_hold(rig, p):
                 assert await lock.acquire()
             token, successor = oldest.fencing, make(operator)
 
-            revoked = await make(operator).revoke()
+            revocation = asyncio.ensure_future(make(operator).revoke())
 
-            assert revoked.state in {"holder", "leader"}
             assert await oldest.wait_lost(20)
+            with pytest.raises(shoal.LockLost, match="revoked"):
+                await oldest.release()
+            assert (await revocation).state in {"holder", "leader"}
             assert await successor.acquire(timeout=20)
             assert successor.fencing > token
             for lock in (*others, successor):

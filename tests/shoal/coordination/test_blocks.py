@@ -2,7 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import copy_context
 from threading import Event
 
@@ -58,6 +58,34 @@ async def test_blocks_that_can_end_may_nest(one, two):
 
     async with one.semaphore("gpu", 2), one.semaphore("gpu", 2):
         assert not await two.semaphore("gpu", 2).acquire(timeout=0)
+
+
+@on_followers()
+async def test_a_block_may_wait_for_an_iterator_that_its_task_has_left(one):
+    async def rows():
+        async with lock(one):
+            with pytest.raises(RuntimeError, match="not reentrant"):
+                await lock(one).__aenter__()
+            yield 1
+            yield 2
+
+    async for _ in rows():
+        break
+
+    async with lock(one) as hold:
+        assert hold.is_held
+
+
+@on_followers()
+async def test_a_block_in_a_context_manager_encloses_its_caller(one):
+    @asynccontextmanager
+    async def locked():
+        async with lock(one):
+            yield
+
+    async with locked():
+        with pytest.raises(RuntimeError, match="not reentrant"):
+            await locked().__aenter__()
 
 
 @on_followers()

@@ -190,11 +190,16 @@ def test_blocks_overlap_only_after_a_loss(nodes):
         @rule()
         def lose(self):
             self.revocations += 1
-            held = [each for each in self.holders if each.is_inside]
-            for _ in self.active:  # Each call ends one hold, and readers have several.
-                if any(each.hold() for each in held):
-                    server.lock(self.name, ttl=TTL).revoke()
-            wait_until(lambda: not any(each.hold() for each in held), "the loss is not noticed")
+
+            def has_ended():
+                for each in self.holders:
+                    if each.is_inside and not each.hold():
+                        self.let_go(each)
+                return not revocation.is_alive()
+
+            revocation = threading.Thread(target=server.lock(self.name, ttl=TTL).revoke)
+            revocation.start()
+            wait_until(has_ended, "the revocation does not end")
 
         @rule()
         def settle(self):
