@@ -1,4 +1,4 @@
-"""The effects of a lock on its key, the store and its holder."""
+"""The effects of a lock on the store and its holder."""
 
 from __future__ import annotations
 
@@ -13,39 +13,6 @@ from shoal.coordination.backends.lease import boot_time
 from tests.support.nodes import node, play
 
 pytestmark = pytest.mark.real_time
-
-
-def test_a_lock_preserves_an_existing_value_under_its_key(tmp_path: Path) -> None:
-    async def story() -> None:
-        async with node("n1", tmp_path) as one:
-            await one.put("config", b"precious")
-            for value in (None, b"mine"):
-                async with one.lock("config", value=value):
-                    entry = await one.get("config")
-                    assert entry is not None
-                    assert entry.value == (value or b"precious")
-                entry = await one.get("config")
-                assert entry is not None
-                assert entry.value == b"precious"
-            async with one.lock("config", value=b"mine"):
-                await one.put("config", b"written meanwhile")
-            entry = await one.get("config")
-            assert entry is not None
-            assert entry.value == b"written meanwhile"
-
-    play(story)
-
-
-def test_the_value_of_a_key_that_only_locks_use_names_the_holder(tmp_path: Path) -> None:
-    async def story() -> None:
-        async with node("n1", tmp_path) as one:
-            for value in (b"first", b"second", None):
-                async with one.lock("job", value=value):
-                    entry = await one.get("job")
-                    assert entry is not None
-                    assert entry.value == (value or b"n1")
-
-    play(story)
 
 
 @pytest.mark.slow
@@ -71,8 +38,8 @@ def test_a_waiter_writes_only_to_join_and_leave_the_queue(tmp_path: Path) -> Non
                     await one.get("job")
                 assert store.raft.commit_index - queued < 5
             await asyncio.gather(*waiting)
-            # Each waiter joins the queue and releases the lock; some also lock the key themselves.
-            assert store.raft.commit_index - before < 4 * waiters
+            # Each waiter joins the queue and releases the lock.
+            assert store.raft.commit_index - before < 3 * waiters
 
     play(story)
 
