@@ -66,14 +66,20 @@ def run_pytest(folder, *options):
 
 
 @pytest.mark.interop
-@pytest.mark.parametrize("options", [[], ["-n", "2"]], ids=["alone", "xdist"])
-def test_the_guides_tests_pass(options, tmp_path):
+@pytest.mark.parametrize(
+    "options",
+    [[], ["test_web.py", "test_visits.py"], ["-n", "2"]],
+    ids=["alone", "reversed", "xdist"],
+)
+def test_the_guides_tests_pass_together(options, tmp_path, monkeypatch):
     pytest.importorskip("flask")
+    monkeypatch.setitem(ENVIRONMENT, "SHOAL_SEED", "1")
+    (tmp_path / "test_visits.py").write_text(block(CLIENTS, "shoal.testing.faults"))
     markers = {"client": "usage: client.py", "web": "Flask(", "test_web": "def web(shoal_server"}
     for name, marker in markers.items():
         (tmp_path / f"{name}.py").write_text(block(CLIENTS, marker))
 
-    assert "\n3 passed in" in run_pytest(tmp_path, *options)
+    assert "\n4 passed in" in run_pytest(tmp_path, *options)
 
 
 @pytest.mark.simulation
