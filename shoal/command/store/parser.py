@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from shoal.base.process.arguments import Parser, text
 from shoal.command.flags import add_cluster, is_http
+from shoal.errors import Unreachable
 from shoal.remote.base import needs_extra
 
 _SCHEMES = "https://, http:// or shoal://"
@@ -18,7 +19,7 @@ def status(parser: Parser, arguments: Sequence[str]) -> int:
     """Run `shoal store status`."""
     parser.description = (
         "List each server with its role, its progress and its problems. The exit code is 1 "
-        "without a quorum."
+        "without a quorum, or if the servers belong to different clusters."
     )
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
     add_cluster(parser, _SCHEMES)
@@ -49,5 +50,9 @@ def _run(name: str, runtime_module: str, parser: Parser, options: argparse.Names
             module = importlib.import_module("shoal.command.store.https")
     else:
         module = importlib.import_module(f"shoal.runtime.command.store.{runtime_module}")
-    code: int = getattr(module, name)(parser, options)
+    try:
+        code: int = getattr(module, name)(parser, options)
+    except Unreachable as error:  # only for shoal://, which a bare HOST:PORT stands for
+        advice = "for `python -m shoal.server`, begin the address with https:// or http://"
+        raise Unreachable(f"{error}; {advice}") from error
     return code
