@@ -42,8 +42,8 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return UNREAD
     except Unreachable as error:
-        advice = "pass the address of a running server with --at"
-        print(f"{program}: {printable(str(error))}; {advice}", file=sys.stderr)
+        advice = "" if error.was_answered else "; pass the address of a running server with --at"
+        print(f"{program}: {printable(str(error))}{advice}", file=sys.stderr)
         return 1
     except (ShoalError, OSError) as error:
         text = describe_os_error(error)

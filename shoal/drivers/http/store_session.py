@@ -42,6 +42,10 @@ class StoreSession(HttpClient):
         return self._pool.is_connected
 
     @property
+    def was_answered(self) -> bool:
+        return self._pool.was_answered
+
+    @property
     def is_connecting(self) -> bool:
         """Whether it has no connection, and a call other than a command waits for one."""
         return self._queries.is_connecting
