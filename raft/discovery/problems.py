@@ -39,7 +39,7 @@ def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) 
         elif own.stage is peer.stage is Stage.MEMBER and peer.cluster != own.cluster:
             yield (
                 f"{peer.name!r} belongs to another cluster: clusters cannot be merged, so stop the"
-                " servers of one, and restart them with an empty storage and without `initial`"
+                " servers of one, and restart them with an empty storage and expect=0"
             )
     if 0 < 2 * own.expect <= len({peer.name for peer in alive if peer.expect == own.expect}):
         yield (
