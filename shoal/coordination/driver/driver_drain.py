@@ -245,6 +245,8 @@ class DriverDrain(Drain[Acquisition]):
 
     def _stop(self) -> Iterator[None]:
         """Go through the phases, and yield to wait. Unlike a task, this cannot be cancelled."""
+        if any(each.is_iterated for each in self._holds.values()):
+            yield  # The event loop closes a generator that the stop's caller has just left.
         yield from self._wait_for_holders()
         yield from self._wait_for_releases(self._interrupt_holders())
         self._leave_to_expire()

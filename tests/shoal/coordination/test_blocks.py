@@ -77,6 +77,20 @@ async def test_a_block_may_wait_for_an_iterator_that_its_task_has_left(one):
 
 
 @on_followers()
+async def test_a_stop_releases_the_lock_of_an_iterator_that_its_caller_has_just_left(one, two):
+    async def rows():
+        async with lock(one):
+            yield 1
+            yield 2
+
+    async for _ in rows():
+        break
+    await one.stop()
+
+    assert await lock(two).acquire(timeout=0)
+
+
+@on_followers()
 async def test_a_block_in_a_context_manager_encloses_its_caller(one):
     @asynccontextmanager
     async def locked():
