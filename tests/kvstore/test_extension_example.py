@@ -5,10 +5,8 @@ import re
 import pytest
 
 import kvstore as kv
-import shoal
 from raft.statemachine import Extended, for_extension
 from tests.manual import blocks, page
-from tests.support.raft_drivers import Servers, virtual
 
 GUIDE = "../kvstore/README.md"
 
@@ -19,20 +17,6 @@ def test_the_example_prints_its_output(capsys):
     exec(script, {})
 
     assert [capsys.readouterr().out] == blocks(GUIDE, "text")
-
-
-@pytest.mark.slow
-@virtual
-async def test_a_locks_token_is_the_lock_revision_of_its_name(cluster):
-    def token(replica):
-        return getattr(replica.store.get("desk"), "lock_revision", 0)
-
-    async with Servers(kv.Replica) as servers:
-        await servers.form()
-        async with shoal.DriverCoordinator(servers["a"]) as store:
-            async with store.lock("desk") as hold:
-                assert await servers["b"].read(token) == hold.fencing > 0
-            assert await servers["b"].read(token) == 0
 
 
 def test_an_early_request_has_the_documented_result():

@@ -28,6 +28,7 @@ HARMLESS = {
     "memberlist.outputs.KeyChanged.key",  # of the members' key-value state
     "serfevents.outputs.Broadcast.key",  # identifies what the broadcast replaces
     "serfevents.testing.host.Birth.keys",  # a function
+    "shoal.server.testing.TemporaryServer.credentials",  # the path of a directory
     # Booleans
     "shoal.runtime.servers.consul.agent.settings.Settings.acl_token_persistence",
     "shoal.runtime.servers.consul.agent.settings.Settings.encrypt_verify_incoming",
