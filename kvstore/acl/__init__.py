@@ -11,5 +11,6 @@ this package's HCL parser and authorizer, but stores its own tokens, policies an
 - authorizer: access decisions based on the merged rules of several policies;
 - access: the replicated tables of policies, roles and tokens, and the permission that each
   operation requires;
+- credentials: actors that prove their token's secret;
 - lockout: the check for commands that would leave no administrator.
 """

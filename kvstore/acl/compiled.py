@@ -76,9 +76,10 @@ class CompiledPolicies:
 
     Attributes:
         tables: The rules by resource type. Those for `intention` are only the explicit ones.
+        grants_a_write: Whether any rule has the level `WRITE`.
     """
 
-    __slots__ = ("tables",)
+    __slots__ = ("grants_a_write", "tables")
 
     def __init__(self, policies: Iterable[Policy]) -> None:
         grants: dict[str, list[Grant]] = {}
@@ -89,6 +90,9 @@ class CompiledPolicies:
                     grant = _grant(rule.intentions, rule, policy.name)
                     grants.setdefault("intention", []).append(grant)
         self.tables = {resource: _Table(each) for resource, each in grants.items()}
+        self.grants_a_write = any(
+            grant[0] == Level.WRITE for table in self.tables.values() for grant in table.grants()
+        )
 
 
 class CombinedRules:

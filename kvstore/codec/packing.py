@@ -10,6 +10,7 @@ whether the decoded data forms a valid command or result.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, Final
 
 import msgpack
@@ -21,6 +22,8 @@ from kvstore.errors import DecodeError
 ARRAY_LENGTH_MAX: Final = 64
 #: Maximum size in bytes of a list that `unpack_short_list` first tries to decode as one element.
 _SHORT_SIZE_MAX: Final = 64
+#: Maximum size in bytes of the elements that `replace_element` decodes.
+_HEAD_SIZE_MAX: Final = 1024
 
 
 def packer() -> Callable[[object], bytes]:
@@ -123,6 +126,26 @@ def unpack_head(data: bytes, count: int) -> list[Any]:
     except (ValueError, TypeError, IndexError, msgpack.UnpackException):
         pass
     return found
+
+
+def replace_element(data: bytes, position: int, value: object) -> tuple[bytes, list[Any]]:
+    """Replace one of the first elements of the array in `data`, without decoding the later ones.
+
+    Return the new bytes, and the old elements up to and including the replaced one.
+
+    Raises:
+        DecodeError: Those elements are missing, invalid or containers, or exceed `_HEAD_SIZE_MAX`.
+    """
+    head, found = data[:_HEAD_SIZE_MAX], list[Any]()
+    unpacker = msgpack.Unpacker(max_buffer_size=_HEAD_SIZE_MAX, max_ext_len=0)
+    unpacker.feed(head)
+    with suppress(ValueError, TypeError, IndexError, msgpack.UnpackException):
+        if unpacker.read_array_header() > position:
+            while not _begins_container(head[start := unpacker.tell()]):
+                found.append(unpacker.unpack())
+                if len(found) > position:
+                    return data[:start] + pack(value) + data[unpacker.tell() :], found
+    raise DecodeError("malformed", "invalid or unsupported msgpack data")
 
 
 def _begins_container(byte: int) -> bool:

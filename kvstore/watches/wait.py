@@ -9,9 +9,10 @@ from typing import TypeAlias
 
 import attrs
 
+from kvstore.acl.credentials import Actor
 from kvstore.change import REVISION, Change
 from kvstore.commands import Count, Get, Keys, Range
-from kvstore.watches.values import Actor, WatchSpec
+from kvstore.watches.values import WatchSpec
 
 Query: TypeAlias = Get | Range | Count | Keys
 
