@@ -53,6 +53,7 @@ def _owner(run: Run, owner: Any) -> str:
         return ""
     if not run.lasts(owner):
         raise Refused(NoSession(owner))
+    run.allow_use(owner)
     return str(owner)
 
 
@@ -156,6 +157,7 @@ def lock(run: Run, command: Lock) -> LockOk:
         run.check_value(command.value)
     if not run.lasts(session):
         raise Refused(NoSession(session))
+    run.allow_use(session)
     base = _blank(key) if old is None else old
     fresh = base.lock_session != session
     if fresh and base.lock_session:

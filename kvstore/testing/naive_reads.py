@@ -11,7 +11,7 @@ from typing import Any, Final
 from kvstore.acl.rules import Level
 from kvstore.commands import Check, Count, Get, Keys, Range
 from kvstore.entry import Entry
-from kvstore.keys import prefix_end
+from kvstore.keys import first_of, prefix_end
 from kvstore.refusals import CheckFailed, Compacted, Future
 from kvstore.results import CheckOk, CountOk, GetOk, KeysOk, RangeOk
 from kvstore.testing.naive_run import Refused, Run
@@ -221,15 +221,19 @@ def read_range(run: Run, command: Range) -> RangeOk:
 def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entry], bool]:
     """Return the entries within `bounds` that the command's token may read, and a `filtered` flag.
 
-    The flag is true if access control omitted an entry and the token is not the anonymous token.
+    The flag is true if access control omitted an entry, and the actor may learn that.
     """
-    if not run.is_known():
-        run.allow("range", bounds[0])
+    low, high = bounds
+    if run.credential and high is not None and high <= low:
+        return [], False
+    authorizer = run.acl.authorizer(run.actor, run.clock)
+    if authorizer is None or (run.credential and not authorizer.reach(first_of(low), high)):
+        run.allow("range", low)
     if run.state.config.list_needs_right:
         run.allow_range("list", bounds, Level.LIST)
     selected = select(_entries(run, revision), bounds)
     readable = [entry for entry in selected if run.may("range", entry.key)]
-    return readable, len(readable) < len(selected) and not run.is_anonymous()
+    return readable, len(readable) < len(selected) and run.learns_of_filtering()
 
 
 def _deleted(run: Run, bounds: Bounds, since: int | None) -> tuple[tuple[str, int], ...]:

@@ -7,12 +7,14 @@ fails raises `Refused`. `NaiveStore` then discards the copy of the state that th
 from __future__ import annotations
 
 from kvstore.acl.access import Acl
+from kvstore.acl.credentials import SESSION_TOKEN, Actor, Credential
 from kvstore.acl.rules import ANONYMOUS, Level
 from kvstore.change import Cause, Change
 from kvstore.entry import Entry
 from kvstore.errors import reduce_error
-from kvstore.refusals import Denied, QuotaExceeded, Refusal, TooLarge
+from kvstore.refusals import Denied, QuotaExceeded, Refusal, TooLarge, Unsupported
 from kvstore.state.quotas import SPARED_BYTES
+from kvstore.state.sessions import Session
 from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is_same
 
 
@@ -40,6 +42,8 @@ class Run:
         now: The command's timestamp in milliseconds on the proposer's clock, or None.
         acl: The policies, roles and tokens. Unlike `state`, these tables are not copied, so a
             command changes them only after all its checks have passed.
+        actor: Who has made the command.
+        credential: The actor, if it is a `Credential`.
     """
 
     def __init__(
@@ -51,7 +55,7 @@ class Run:
         applied: int,
         clock: int,
         now: int | None,
-        actor: str | None,
+        actor: Actor,
     ) -> None:
         self.state = state
         self.before = dict(state.entries)
@@ -61,7 +65,8 @@ class Run:
         self.now = now
         self.past = past
         self.acl = acl
-        self._actor = actor
+        self.actor = actor
+        self.credential = actor if isinstance(actor, Credential) else None
         self._number()
 
     def _number(self) -> None:
@@ -95,9 +100,27 @@ class Run:
 
     # --- permissions and limits
 
+    def verify(self) -> None:
+        """Raise `Refused` if the command has a credential that is not valid."""
+        if self.credential and self.state.config.feature_level < 5:
+            raise Refused(Unsupported("a credential", "it needs feature level 5"))
+        if self.credential and not self.is_known():
+            raise Refused(Denied("authenticate", "", "the token is unknown, revoked or expired"))
+
+    def allow_session(self, operation: str, session: Session) -> None:
+        """Raise `Refused` unless the actor has opened a session, or has a rule for it."""
+        opener = dict(session.meta[:1]).get(SESSION_TOKEN)
+        if not (self.credential and self.credential.accessor == opener):
+            self.allow(operation, session.node)
+
+    def allow_use(self, session: str) -> None:
+        """Raise `Refused` if a credential may not give a key or a lock to a session."""
+        if self.credential and session in self.state.sessions:
+            self.allow_session("session_renew", self.state.sessions[session])
+
     def may(self, operation: str, label: str) -> bool:
         """Return whether the command's token permits `operation` on the key `label`."""
-        return self.acl.explain(self._actor, operation, label, now=self.clock).allowed
+        return self.acl.explain(self.actor, operation, label, now=self.clock).allowed
 
     def allow(self, operation: str, label: str = "", *, end: str | None = None) -> None:
         """Raise `Refused` unless the command's ACL token permits `operation` on `label`.
@@ -105,23 +128,23 @@ class Run:
         `label` is the operation's target, such as a key or a prefix. For `delete_range`, the target
         is the key range from `label` to `end` (exclusive).
         """
-        decision = self.acl.explain(self._actor, operation, label, end=end, now=self.clock)
+        decision = self.acl.explain(self.actor, operation, label, end=end, now=self.clock)
         if not decision.allowed:
             raise Refused(Denied(operation, label, str(decision)))
 
     def is_known(self) -> bool:
         """Return whether the command's ACL token is valid; always True if access control is off."""
-        return self.acl.authorizer(self._actor, self.clock) is not None
+        return self.acl.authorizer(self.actor, self.clock) is not None
 
-    def is_anonymous(self) -> bool:
-        """Return whether the command runs with the anonymous ACL token."""
-        return self._actor is None or self._actor == ANONYMOUS
+    def learns_of_filtering(self) -> bool:
+        """Return whether a read tells the actor that it has omitted keys."""
+        return not self.credential and self.actor not in (None, ANONYMOUS)
 
     def allow_range(self, operation: str, bounds: Bounds, level: Level) -> None:
         """Raise `Refused` unless the command's token has `level` access to the range `bounds`."""
-        authorizer = self.acl.authorizer(self._actor, self.clock)
+        authorizer = self.acl.authorizer(self.actor, self.clock)
         if authorizer is None:
-            decision = self.acl.explain(self._actor, operation, bounds[0], now=self.clock)
+            decision = self.acl.explain(self.actor, operation, bounds[0], now=self.clock)
         else:
             decision = authorizer.decide_range(*bounds, level)
         if not decision.allowed:
@@ -150,9 +173,12 @@ class Run:
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))
             if has > had and has > limit:
                 raise Refused(TooLarge("session", has, limit))
+        quotas = dict(self.state.quotas)
         if self.state.config.soft_quotas and self._is_spared(before):
-            return
-        for prefix, limits in sorted(self.state.quotas.items()):
+            if self.state.config.feature_level < 5 or not self._only_registers(before):
+                return
+            quotas.pop("", None)
+        for prefix, limits in sorted(quotas.items()):
             usages = zip(before.usage(prefix), self.state.usage(prefix), strict=True)
             for what, (had, has), most in zip(("keys", "bytes"), usages, limits, strict=True):
                 if most is not None and has > max(had, most):
@@ -168,6 +194,16 @@ class Run:
             if is_changed and (is_owned or len(holders) > 1):
                 return self.state.usage("")[1] - before.usage("")[1] <= SPARED_BYTES
         return False
+
+    def _only_registers(self, before: State) -> bool:
+        """Return whether every change since `before` has created a key without a lock."""
+        state = self.state
+        for key in {*before.entries, *state.entries}:
+            old, new = before.entries.get(key), state.entries.get(key)
+            is_forced = key in state.forced or (state.config.counted_from and key in state.causes)
+            if (is_forced or not is_same(old, new)) and (old or (new and new.lock_session)):
+                return False
+        return True
 
     # --- changes
 

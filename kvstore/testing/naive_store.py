@@ -11,8 +11,8 @@ random log. A failed comparison reveals a bug in one of the implementations.
 
 Commands must be well-formed; the validation of malformed commands is tested separately.
 `NaiveStore` ignores the configured history limits, so only `Compact` discards history. The model
-also does not hide keys that begin with NUL, as `Store` does when the whole store is selected (see
-`kvstore.keys`).
+also treats keys that begin with NUL like any other, whereas `Store` hides them and has other
+permissions for them (see `kvstore.keys`). It follows the rules of its `Config.feature_level`.
 
 >>> from kvstore.commands import Get, Put
 >>> store = NaiveStore()
@@ -25,6 +25,7 @@ b'value'
 from __future__ import annotations
 
 from kvstore.acl.access import Acl
+from kvstore.acl.credentials import Actor
 from kvstore.applying.mistakes import check_config
 from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Rebase, effective_actor
@@ -108,7 +109,7 @@ class NaiveStore:
         *,
         index: int | None = None,
         now: int | None = None,
-        actor: str | None = None,
+        actor: Actor = None,
     ) -> Applied:
         """Apply a command and return its result and changes.
 
@@ -118,7 +119,7 @@ class NaiveStore:
                 next index.
             now: The clock of the server that proposed the command, in milliseconds. None leaves the
                 store's logical time unchanged.
-            actor: The accessor ID of the command's ACL token, or None for the anonymous token.
+            actor: A `Credential`, an accessor ID, or None for the anonymous token.
 
         Raises:
             StaleIndex: The index is not greater than the last applied index. The store is
@@ -146,6 +147,7 @@ class NaiveStore:
 
 def _carry_out(run: Run, command: Command) -> Result:
     """Execute a command on the reference model; return the result, or raise `Refused`."""
+    run.verify()
     level = run.state.config.feature_level
     if type(command) in GATE.classes and (refusal := GATE.refusal(command, level)) is not None:
         raise Refused(refusal)

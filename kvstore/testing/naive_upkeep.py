@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import attrs
 
+from kvstore.acl.access import Acl, AclMode
+from kvstore.acl.credentials import SESSION_TOKEN, stored_hash
 from kvstore.acl.rules import Level, Policy, Role, Token
 from kvstore.applying.counters import added
 from kvstore.change import Cause
@@ -29,6 +31,7 @@ from kvstore.commands import (
     Noop,
     Put,
     Rebase,
+    Reconfigure,
     SessionClose,
     SessionOpen,
     SessionRenew,
@@ -40,10 +43,12 @@ from kvstore.commands import (
     Txn,
     Unknown,
 )
+from kvstore.config import HISTORY_BYTES, Config, stored_config
 from kvstore.keys import prefix_end
 from kvstore.refusals import (
     BadTtl,
     Compacted,
+    Denied,
     Future,
     Malformed,
     OverAlready,
@@ -88,11 +93,35 @@ def session_open(run: Run, command: SessionOpen) -> SessionOk:
     low, high = config.session_ttl_min, config.session_ttl_max
     if command.ttl is not None and not low <= command.ttl <= high:
         raise Refused(BadTtl(command.ttl, low, high))
-    run.allow("session_open", session.node)
+    if run.credential:
+        _allow_writer(run, command, session)
+        meta = [pair for pair in command.meta if pair[0] != SESSION_TOKEN]
+        session = attrs.evolve(session, meta=((SESSION_TOKEN, run.credential.accessor), *meta))
+    else:
+        run.allow("session_open", session.node)
     if id_ in state.sessions:
         raise Refused(SessionExists(id_))
     state.sessions[id_] = session
     return SessionOk(session, _renew(run, session))
+
+
+def _allow_writer(run: Run, command: SessionOpen, session: Session) -> None:
+    """Raise `Refused` unless a credential may open this session."""
+    if run.may("session_open", session.node):
+        return
+    authorizer, id_ = run.acl.authorizer(run.actor, run.clock), command.id or ""
+    if not (authorizer and authorizer.grants_a_write):
+        reason = "a session needs a token with any write permission"
+    elif command.bindings:
+        reason = str(run.acl.explain(run.actor, "session_open", session.node, now=run.clock))
+        raise Refused(Denied("session_open", session.node, reason))
+    elif command.ttl is None:
+        reason = "a session without a TTL needs session write"
+    elif re.fullmatch("[0-9a-f]{16}", id_) or id_.startswith("restored:"):
+        reason = "a session with an ID like the store's own needs session write"
+    else:
+        return
+    raise Refused(Denied("session_open", "", reason))
 
 
 def _renew(run: Run, session: Session) -> int | None:
@@ -110,7 +139,7 @@ def session_renew(run: Run, command: SessionRenew) -> RenewOk:
     ids = tuple(dict.fromkeys(command.ids))
     known = [state.sessions[id_] for id_ in ids if id_ in state.sessions]
     for session in known:
-        run.allow("session_renew", session.node)
+        run.allow_session("session_renew", session)
     return RenewOk(
         tuple((session.id, _renew(run, session)) for session in known),
         tuple(id_ for id_ in ids if id_ not in state.sessions),
@@ -121,7 +150,7 @@ def session_close(run: Run, command: SessionClose) -> CloseOk:
     session = run.state.sessions.get(command.id)
     if session is None:
         return CloseOk((), 0, 0)
-    run.allow("session_close", session.node)
+    run.allow_session("session_close", session)
     return CloseOk((session.id,), *_end(run, session))
 
 
@@ -246,18 +275,41 @@ def drop_quota(run: Run, command: DropQuota) -> Ok:
 def configure(run: Run, command: Configure) -> ConfigureOk:
     """Apply a `Configure` command to the reference model."""
     run.allow("configure")
+    if run.credential and run.state.config.acl and not command.config.acl:
+        reason = "it switches access control off: use `Reconfigure`"
+        raise Refused(Unsupported("this Config", reason))
+    return _replace_config(run, command.config)
+
+
+def reconfigure(run: Run, command: Reconfigure) -> ConfigureOk:
+    """Apply a `Reconfigure` command to the reference model."""
+    run.allow("configure")
+    fields = attrs.asdict(run.state.config) | dict(command.changes)
+    try:
+        config = stored_config(fields | {"acl": AclMode(fields["acl"])})
+    except ValueError as error:
+        raise Refused(Malformed("changes", str(error))) from None
+    return _replace_config(run, config)
+
+
+def _replace_config(run: Run, config: Config) -> ConfigureOk:
     old = run.state.config
-    if command.config.separator != old.separator and run.state.entries:
+    if config.separator != old.separator and run.state.entries:
         raise Refused(Malformed("config", "changes the separator of a store with keys"))
-    config = command.config
     if config.feature_level < old.feature_level:
         raise Refused(Malformed("feature_level", "cannot be lowered"))
     if old.counted_from != config.counted_from:
         if old.counted_from:
             raise Refused(Malformed("counted_from", "cannot be changed any more"))
         config = attrs.evolve(config, counted_from=max(config.counted_from, run.applied))
+    if old.feature_level >= 5:
+        if config.acl is AclMode.DENY and old.acl is not AclMode.DENY:
+            _check_administrators(run, _denying_copy(run.acl), "set_token", "configure")
+        is_long = config.history_changes is None or config.history_changes > 10_000
+        if is_long and config.history_bytes == HISTORY_BYTES:
+            config = attrs.evolve(config, history_bytes=None)
     run.state.config = config
-    run.acl.set_mode(command.config.acl)
+    run.acl.set_mode(config.acl)
     return ConfigureOk(old)
 
 
@@ -280,6 +332,7 @@ def claim_first(run: Run, command: ClaimFirst) -> TxnOk:
         forms.append((command.scheduled, "([0-9]{16})/[0-9]+/([^/]+)"))
     for prefix in (*(prefix for prefix, _ in forms), command.claims):
         run.allow_range("put", (prefix, prefix_end(prefix)), Level.WRITE)
+    run.allow_use(command.session)
     entries, heads = run.state.entries, []
     for prefix, form in forms:
         heads += [
@@ -316,24 +369,33 @@ def set_policy(run: Run, command: SetPolicy) -> Ok:
     """Apply a `SetPolicy` command, which creates or replaces an ACL policy."""
     run.allow("set_policy")
     _check_problem(run, "policy", command.policy)
-    run.acl.set_policy(command.policy)
-    return Ok()
+    return _change(run, lambda acl: acl.set_policy(command.policy))
 
 
 def set_role(run: Run, command: SetRole) -> Ok:
     """Create or replace an ACL role; see `SetRole`."""
     run.allow("set_role")
     _check_problem(run, "role", command.role)
-    run.acl.set_role(command.role)
-    return Ok()
+    return _change(run, lambda acl: acl.set_role(command.role))
 
 
 def set_token(run: Run, command: SetToken) -> Ok:
     """Apply a `SetToken` command to the reference model."""
     run.allow("set_token")
-    _check_problem(run, "token", command.token)
-    run.acl.set_token(command.token)
-    return Ok()
+    token = command.token
+    if command.ttl is not None:
+        token = attrs.evolve(token, expires=run.clock + command.ttl)
+    if run.state.config.feature_level >= 5:
+        others = [each for each in run.acl.tokens.values() if each.accessor != token.accessor]
+        if token.secret and stored_hash(token.secret) in [stored_hash(it.secret) for it in others]:
+            raise Refused(Malformed("token", "has another token's secret"))
+        old = run.acl.tokens.get(token.accessor, Token("new"))
+        latest = run.clock + max(86_400_000, run.state.config.session_ttl_max)
+        if command.ttl is None and (token.expires or 0) > max(latest, old.expires or 0):
+            raise Refused(Malformed("token", "expires too late"))
+    _check_problem(run, "token", token)
+    _check_not_own(run, token.accessor)
+    return _change(run, lambda acl: acl.set_token(token))
 
 
 def _check_problem(run: Run, field: str, value: Policy | Role | Token) -> None:
@@ -344,22 +406,48 @@ def _check_problem(run: Run, field: str, value: Policy | Role | Token) -> None:
 def drop_policy(run: Run, command: DropPolicy) -> Ok:
     """Apply a `DropPolicy` command to the naive reference model."""
     run.allow("drop_policy")
-    run.acl.drop_policy(command.name)
-    return Ok()
+    return _change(run, lambda acl: acl.drop_policy(command.name))
 
 
 def drop_role(run: Run, command: DropRole) -> Ok:
     """Apply `DropRole` to the naive model: remove an ACL role by name."""
     run.allow("drop_role")
-    run.acl.drop_role(command.name)
-    return Ok()
+    return _change(run, lambda acl: acl.drop_role(command.name))
 
 
 def drop_token(run: Run, command: DropToken) -> Ok:
     """Apply a `DropToken` command to the naive reference model."""
     run.allow("drop_token")
-    run.acl.drop_token(command.accessor)
+    _check_not_own(run, command.accessor)
+    return _change(run, lambda acl: acl.drop_token(command.accessor))
+
+
+def _check_not_own(run: Run, accessor: str) -> None:
+    if run.credential and run.credential.accessor == accessor:
+        raise Refused(Malformed("command", "changes its own token"))
+
+
+def _change(run: Run, change: Callable[[Acl], object]) -> Ok:
+    """Change the tables, unless level 5 would then have no administrator."""
+    if run.state.config.feature_level >= 5 and (run.credential or run.state.config.acl):
+        change(after := _denying_copy(run.acl))
+        if run.credential:
+            for token in [each for each in after.tokens.values() if not each.secret]:
+                after.drop_token(token.accessor)
+        _check_administrators(run, after, "set_token")
+    change(run.acl)
     return Ok()
+
+
+def _denying_copy(acl: Acl) -> Acl:
+    copy = Acl(AclMode.DENY)
+    copy.load([*acl.policies.values()], [*acl.roles.values()], [*acl.tokens.values()])
+    return copy
+
+
+def _check_administrators(run: Run, acl: Acl, *operations: str) -> None:
+    if not any(acl.explain(name, it, now=run.clock) for name in acl.tokens for it in operations):
+        raise Refused(Malformed("command", "leaves no administrator"))
 
 
 UPKEEP: Final[dict[type, Callable[[Run, Any], Result]]] = {
@@ -373,6 +461,7 @@ UPKEEP: Final[dict[type, Callable[[Run, Any], Result]]] = {
     SetQuota: set_quota,
     DropQuota: drop_quota,
     Configure: configure,
+    Reconfigure: reconfigure,
     Noop: noop,
     Increment: increment,
     ClaimFirst: claim_first,

@@ -177,6 +177,30 @@ class SupportsUrgency(Protocol):
     urgent_prefixes: tuple[bytes, ...]
 
 
+class SupportsLevels(Protocol):
+    """A `kvstore.Replica`, or a class that wraps one and forwards these names, as `Extended` does.
+
+    The store's feature level is activated like a version, under the name "kvstore". It does not
+    affect the application's own versions.
+
+    Attributes:
+        feature_level_max: The highest level that this release supports. It is read at startup.
+    """
+
+    feature_level_max: int
+
+    @property
+    def feature_level(self) -> int:
+        """The level in force, for the server's status."""
+
+    @property
+    def feature_level_wanted(self) -> int | None:
+        """The level to activate, or 0. With None, only a new cluster activates the highest."""
+
+    def raise_feature_level(self, level: int, /) -> None:
+        """Switch to the rules of `level`. Every server calls this at the same log entry."""
+
+
 class SupportsCheckpoints(Protocol):
     """An application that stores its own state durably.
 

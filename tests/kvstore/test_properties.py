@@ -91,6 +91,14 @@ def test_the_store_is_the_naive_model_under_access_control(log: list[LogEntry]) 
     assert_same_log(log)
 
 
+@pytest.mark.parametrize("level", [4, 5])
+@given(data=st.data())
+def test_the_store_is_the_naive_model_at_the_levels_of_a_replica(
+    level: int, data: st.DataObject
+) -> None:
+    assert_same_log(data.draw(kv.logs(kv.World(feature_level=level), min_size=15, access=True)))
+
+
 def test_reads_in_a_transaction_report_the_deadlines_that_it_set() -> None:
     store = Store()
     store.apply(SessionOpen("s"), now=1_000)
