@@ -104,6 +104,9 @@ COMMANDS: list[Command] = [
     c.Increment("a", -5),
     c.ClaimFirst("a/", "b/", "s"),
     c.ClaimFirst("a/", "b/", "s", b"ticket", "c/", 7),
+    c.SetToken(Token("nobody"), ttl=Milliseconds(7)),
+    c.Reconfigure(),
+    c.Reconfigure(acl=AclMode.DENY, history_age=Milliseconds(7), separator=".", history_bytes=None),
 ]
 
 FAILURES = (

@@ -5,38 +5,12 @@ from random import Random
 
 import pytest
 from hypothesis import given
+from hypothesis import strategies as st
 
 import kvstore as kv
 import kvstore.replica
-from kvstore.config import FEATURE_LEVEL
-from kvstore.testing.strategies import logs
-
-
-class Driven(kv.Replica):
-    index = 0
-
-    def write(self, command, now=0.0, actor=None):
-        self.index += 1
-        data = command if isinstance(command, bytes) else kv.encode_command(command, actor=actor)
-        return kv.decode_result(self.apply(self.index, data, now=now))
-
-    def read(self, command, actor=None):
-        return kv.decode_result(self.query(kv.encode_command(command, actor=actor)))
-
-    def reach_deadline(self):
-        self.index += 1
-        self.expire(self.index, self.next_deadline())
-
-    def install(self, other):
-        self.restore(other.snapshot())
-        self.index = other.index
-        return self
-
-    def watch(self, **options):
-        return self.watches.watch(kv.WatchSpec(prefix="w/", **options), 0.0)
-
-    def keys_seen(self):
-        return [event.key for batch in self.watches.drain(0.0) for event in batch.events]
+from kvstore.testing.strategies import World, logs
+from tests.kvstore.replicas import Driven
 
 
 def old_data(**config):
@@ -45,8 +19,8 @@ def old_data(**config):
     return b"".join(kv.SnapshotWriter(store.view()))
 
 
-def test_a_new_feature_level_needs_an_application_version():
-    assert kvstore.replica.LEVEL == FEATURE_LEVEL == 4
+def test_every_log_begins_at_level_4():
+    assert kv.Replica().feature_level == kv.Replica(feature_level=5).feature_level == 4
 
 
 def test_the_feature_level_belongs_to_the_cluster():
@@ -161,10 +135,11 @@ def test_a_cluster_from_a_backup_repeats_no_revision(config):
 
 
 @pytest.mark.slow
-@given(logs(access=True))
-def test_a_replica_that_restores_at_every_entry_agrees_also_on_damaged_commands(log):
+@given(logs(access=True) | logs(World(feature_level=5), access=True), st.sampled_from([4, 5]))
+def test_a_replica_that_restores_at_every_entry_agrees_also_on_damaged_commands(log, level):
     steady, restarted, rng = Driven(), Driven(), Random(len(log))
     steady.restore(old_data())
+    steady.raise_feature_level(level)
     restarted.install(steady)
     now = 0.0
     for command, _, actor in log:

@@ -13,8 +13,8 @@ from kvstore.config import FEATURE_LEVEL
 from tests.kvstore.messages import COMMANDS
 
 #: The feature level of every command of the last release; later commands need a higher one.
-RELEASED = {**dict.fromkeys((*range(1, 14), *range(32, 49)), 1), 49: 3}
-RELEASED_LEVEL = 3
+RELEASED = {**dict.fromkeys((*range(1, 14), *range(32, 49)), 1), 49: 3, 50: 4}
+RELEASED_LEVEL = 4
 
 PUT = Form(
     Put, [Field("key", TEXT), Field("value", BYTES, b""), Field("flags", INTEGER, 0, since=5)]

@@ -7,7 +7,6 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from kvstore.config import FEATURE_LEVEL
 from shoal.consul.testing import server
 from tests.support.store_versions import support_up_to
 
@@ -38,7 +37,7 @@ def test_indexes_rise_across_restores():
             indexes += [call(own, "GET", "kv/first")[1], write(own)]
 
         assert indexes == sorted(set(indexes))
-        assert own.agent.node.replica_here.store.config.feature_level == FEATURE_LEVEL
+        assert own.agent.node.replica_here.store.config.feature_level == 4
 
 
 def unbind_a_query(consul):

@@ -35,6 +35,35 @@ async def test_replicas_that_all_differ_are_a_problem_until_they_agree(cluster):
 
 @pytest.mark.slow
 @virtual
+async def test_a_server_shows_the_stores_level_and_says_once_that_it_could_rise(cluster, caplog):
+    caplog.set_level("INFO")
+    async with Servers(lambda: kv.Replica(feature_level=4)) as servers:
+        await servers.form()
+        for make, level, notices in (kv.Replica, 4, 1), (lambda: kv.Replica(feature_level=5), 5, 0):
+            caplog.clear()
+            servers.make = make
+            for name in NAMES:
+                await servers.stop(name)
+                await (await servers.start(name)).ready()
+            await asyncio.sleep(10)
+
+            assert servers["a"].status().feature_level == level
+            assert f"shoal_raft_feature_level {level}\n" in servers["a"].metrics()
+            assert caplog.text.count("a: the store's feature level 5 is available") == notices
+    assert "a: the store's feature level 5 is active" in caplog.messages
+
+
+@virtual
+async def test_another_application_has_no_level(cluster):
+    async with alone() as server:
+        await server.ready()
+
+        assert server.status().feature_level is None
+        assert "feature_level" not in server.metrics()
+
+
+@pytest.mark.slow
+@virtual
 async def test_a_hold_is_a_problem_once_every_server_is_upgraded(cluster, caplog):
     async with Servers() as servers:
         leader, *_ = await servers.form()
