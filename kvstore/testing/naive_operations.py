@@ -70,6 +70,8 @@ def create(run: Run, command: Create) -> PutOk:
     directory = key[: key.rfind(run.state.config.separator) + 1]
     number = run.state.sequences.get(directory, run.state.sequences_lost)
     if command.sequence == "counter":
+        if run.credential:
+            run.allow("create", command.key + "0" * command.width)
         # Skip keys that a client has already written directly.
         first = command.key + str(number).zfill(command.width)
         if first in run.state.entries:

@@ -303,8 +303,8 @@ def _replace_config(run: Run, config: Config) -> ConfigureOk:
             raise Refused(Malformed("counted_from", "cannot be changed any more"))
         config = attrs.evolve(config, counted_from=max(config.counted_from, run.applied))
     if old.feature_level >= 5:
-        if config.acl is AclMode.DENY and old.acl is not AclMode.DENY:
-            _check_administrators(run, _denying_copy(run.acl), "set_token", "configure")
+        if config.acl > old.acl:
+            _check_administrators(run, _copy(run.acl, config.acl), "set_token", "configure")
         is_long = config.history_changes is None or config.history_changes > 10_000
         if is_long and config.history_bytes == HISTORY_BYTES:
             config = attrs.evolve(config, history_bytes=None)
@@ -430,7 +430,7 @@ def _check_not_own(run: Run, accessor: str) -> None:
 def _change(run: Run, change: Callable[[Acl], object]) -> Ok:
     """Change the tables, unless level 5 would then have no administrator."""
     if run.state.config.feature_level >= 5 and (run.credential or run.state.config.acl):
-        change(after := _denying_copy(run.acl))
+        change(after := _copy(run.acl, AclMode.DENY))
         if run.credential:
             for token in [each for each in after.tokens.values() if not each.secret]:
                 after.drop_token(token.accessor)
@@ -439,14 +439,15 @@ def _change(run: Run, change: Callable[[Acl], object]) -> Ok:
     return Ok()
 
 
-def _denying_copy(acl: Acl) -> Acl:
-    copy = Acl(AclMode.DENY)
+def _copy(acl: Acl, mode: AclMode) -> Acl:
+    copy = Acl(mode)
     copy.load([*acl.policies.values()], [*acl.roles.values()], [*acl.tokens.values()])
     return copy
 
 
 def _check_administrators(run: Run, acl: Acl, *operations: str) -> None:
-    if not any(acl.explain(name, it, now=run.clock) for name in acl.tokens for it in operations):
+    actors = None, *acl.tokens
+    if not any(acl.explain(actor, it, now=run.clock) for actor in actors for it in operations):
         raise Refused(Malformed("command", "leaves no administrator"))
 
 

@@ -172,6 +172,15 @@ def test_a_snapshot_carries_its_level():
 # --- administrators
 
 
+def test_allowing_needs_someone_who_may_change_the_mode():
+    reads = kv.SetToken(kv.Token(kv.ANONYMOUS, rules=kv.parse_rules('operator = "read"')))
+    allow = kv.Reconfigure(acl=kv.AclMode.ALLOW)
+
+    assert "under `AclMode.ALLOW`" in str(at_level(5, reads).write(allow))
+    assert at_level(5).write(allow)
+    assert at_level(5, reads, ROOT).write(allow)
+
+
 def test_denying_needs_an_administrator():
     assert at_level(4).write(DENY)
     for command in DENY, kv.Reconfigure(acl=kv.AclMode.DENY):

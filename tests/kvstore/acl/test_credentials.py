@@ -462,6 +462,7 @@ def store_with(mode, value, keys):
         is_readable = key.startswith(("a/", "r/", OWN, READABLE))
         put = kv.Put(key, b"1" if is_readable else value, ttl=TTL)
         replica.write(put if is_readable or key in keys else kv.Noop(), actor=ADMIN)
+    replica.write(kv.Create("b/", sequence="counter") if "b/" in keys else kv.Noop(), actor=ADMIN)
     replica.write(kv.Put("z"), actor=ADMIN)
     replica.write(kv.Put("\0shoal/z"), actor=ADMIN)
     return replica
