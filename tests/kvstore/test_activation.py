@@ -156,6 +156,7 @@ def test_an_earlier_release_halts_at_the_activation_and_recovers_when_it_is_upgr
     cluster.submit(kv.Put("a"))
     cluster.deploy(Earlier, "c")
     assert "kvstore" in cluster.servers["c"].problem
+    assert [cluster.servers["a"].may_promote(name) for name in "bc"] == [True, False]
 
     cluster.deploy(kv.Replica, "c")
 

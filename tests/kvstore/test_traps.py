@@ -40,7 +40,7 @@ def test_a_lagging_store_does_not_move_the_resume_point_back():
 
 
 def test_a_command_of_a_higher_level_is_refused_with_the_remedy():
-    assert "Store(Config(feature_level=4))" in str(kv.Store().apply(kv.Increment("n")).result)
+    assert "Store(Config(feature_level=5))" in str(kv.Store().apply(kv.Increment("n")).result)
     assert kv.Store(kv.Config(feature_level=4)).apply(kv.Increment("n")).result
 
 
