@@ -5,6 +5,7 @@ from hashlib import sha256
 
 import pytest
 
+from kvstore import KEEP, Put, Range
 from tests.support.driver_recipes import hold, on_followers
 from tests.support.recipes import started
 
@@ -44,3 +45,12 @@ async def test_a_released_lock_is_not_listed(one):
         assert list(await one.contenders()) == ["job"]
 
     assert await one.contenders() == {}
+
+
+@on_followers()
+async def test_a_permit_with_any_value_is_listed(one):
+    async with one.semaphore("pool", 2):
+        (ticket,), _ = await one.select(Range("\0shoal/semaphore/pool/"))
+        await one.execute(Put(ticket.key, b"no number", flags=KEEP))
+
+        assert [each.value for each in (await one.contenders())["pool"]] == [b"no number"]
