@@ -40,6 +40,12 @@ def add_store(parser: Parser) -> None:
     parser.add_argument("--user", metavar="NAME:PASSWORD", help=about)
 
 
+def add_toolkit(parser: Parser) -> None:
+    """Add the flags of `shoal token`."""
+    _add_place(parser, "https:// or http://")
+    parser.set_defaults(user=None)
+
+
 def add_cluster(parser: Parser, schemes: str = "shoal://") -> None:
     """Add the flags of `shoal store`."""
     _add_place(parser, schemes)
@@ -58,6 +64,8 @@ def _add_place(parser: Parser, schemes: str) -> None:
         help=f"a URL with {schemes}; HOST:PORT,... stands for shoal:// "
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
+    if "https" in schemes:
+        parser.epilog = "With https://, $SHOAL_TOKEN is your token's secret."
     about = "for shoal://: the cluster's encryption key (default: $SHOAL_KEY)"
     add("--key", type=secrets, metavar="BASE64", help=about)
     for name, what in _TLS_FILES.items():
@@ -88,8 +96,9 @@ def is_http(url: str) -> bool:
 def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
     """Return the credential arguments for `connect`.
 
-    Each variable applies to one kind of URL: `$SHOAL_TLS_*_FILE` to `https://`, `$SHOAL_KEY` to
-    `shoal://`, and `$SHOAL_USER` to etcd.
+    Each variable applies to one kind of URL: `$SHOAL_TLS_*_FILE` to `https://`, `$SHOAL_TOKEN` to
+    that and `http://`, `$SHOAL_KEY` to `shoal://`, and `$SHOAL_USER` to etcd. The token has no
+    flag, which other users of the host could read.
     """
     try:
         url, key, login = parse_url(options.at), options.key, options.user
@@ -108,6 +117,7 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
         "tls": _read_tls_files(options, url.scheme),
         "user": None if login is None else user,
         "password": password if colon else None,
+        "token": (os.environ.get("SHOAL_TOKEN") or None) if is_http(options.at) else None,
     }
 
 

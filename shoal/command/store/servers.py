@@ -13,6 +13,7 @@ from shoal.base.net.addresses import format_address
 from shoal.base.net.certificates import read_tls
 from shoal.command.flags import read_credentials
 from shoal.drivers.http.names import Names
+from shoal.drivers.http.security import authorization
 from shoal.errors import describe_os_error
 from shoal.remote.url import Url, parse_url
 
@@ -42,6 +43,8 @@ class Servers:
         self.addresses = list(map(format_address, url.addresses))
         self.timeout: float = options.timeout
         self._scheme = url.scheme
+        self._headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
+        self._headers |= authorization(credentials["token"])
         self._context = None if tls is None else read_tls(tls, serves=False).contexts()[1]
 
     @asynccontextmanager
@@ -56,7 +59,7 @@ class Servers:
                 aiohttp.ClientSession(
                     connector=aiohttp.TCPConnector(ssl=self._context or True, resolver=Names()),
                     timeout=aiohttp.ClientTimeout(connect=self.timeout, sock_read=self.timeout),
-                    headers={"Accept-Encoding": "identity", "Cache-Control": "no-cache"},
+                    headers=self._headers,
                 ) as session,
                 session.get(f"{self._scheme}://{address}{path}", allow_redirects=False) as response,
             ):
@@ -66,7 +69,7 @@ class Servers:
         except TimeoutError:
             raise Failed(f"no answer within {self.timeout:g} s") from None
         except aiohttp.ClientError as error:
-            raise Failed(self._explain(error)) from error
+            raise Failed(self._explain(error)) from None  # Its `repr` has the headers.
 
     def _explain(self, error: aiohttp.ClientError) -> str:
         match error:

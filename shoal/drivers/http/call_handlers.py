@@ -7,10 +7,11 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from raft.sessions.batches import for_whole_reply
 from raft.statemachine import FailureCode
+from shoal.drivers.http.access.calls import Admit, Denial
 from shoal.drivers.http.availability import Availability
 from shoal.drivers.http.frames import (
     CHANGES,
@@ -22,8 +23,10 @@ from shoal.drivers.http.frames import (
     QUERY,
     REFUSED,
     RENEW,
+    TOKENS,
     UNAVAILABLE,
     UNKNOWN,
+    WRITING,
     Greeting,
     Response,
 )
@@ -36,6 +39,10 @@ from shoal.drivers.raft_driver.internals import Internals
 
 if TYPE_CHECKING:
     from kvstore.replica import Replica
+    from shoal.drivers.http.access.gate import Gate
+
+#: The client repeats the call, and the gate then decides on a replica that is up to date.
+_CHANGED: Final = "the caller's access has changed during the call"
 
 
 class CallHandlers:
@@ -43,10 +50,20 @@ class CallHandlers:
 
     Attributes:
         clients: The server's record of its remote clients.
+
+    Raises:
+        TypeError: `require_token` or `admit` does not apply to the server's application.
     """
 
     def __init__(
-        self, server: RaftDriver[Any], availability: Availability, answer_max: int, log: ServerLog
+        self,
+        server: RaftDriver[Any],
+        availability: Availability,
+        answer_max: int,
+        log: ServerLog,
+        *,
+        require_token: bool | None,
+        admit: Admit | None,
     ) -> None:
         self._server, self._availability, self._answer_max = server, availability, answer_max
         self._log, internals = log, Internals(server)
@@ -54,8 +71,18 @@ class CallHandlers:
         self._handlers: dict[str, Handler] = {EXECUTE: self._execute, QUERY: self._query}
         # Each puts a call into a group, or leaves it to its handler.
         self._joins: dict[str, Callable[[StreamCall], None]] = {}
-        if internals.replica is not None:
-            self._add_calls_of_store(internals.replica)
+        self._gate: Gate | None = None
+        if admit is not None and not (self._is_store and internals.is_extended):
+            raise TypeError("admit needs an `Extended` whose base is a `kvstore.Replica`")
+        if (replica := internals.replica) is not None:
+            from shoal.drivers.http.access import gate  # noqa: PLC0415 - needs kvstore
+
+            self._gate = gate.Gate(
+                server, replica, availability, require_token=require_token, admit=admit
+            )
+            self._add_calls_of_store(replica)
+        elif require_token:
+            raise TypeError("require_token needs a `kvstore.Replica`, or an `Extended` of one")
 
     def _add_calls_of_store(self, replica: Replica) -> None:
         # Other applications need no kvstore.
@@ -74,6 +101,7 @@ class CallHandlers:
             RENEW: Gatherer(renewals.read_request, renew).add,
         }
         self._handlers |= {PEEK: self._peek, LOCKOUT: self._lockout, CHANGES: self._poll}
+        self._handlers[TOKENS] = self._tokens
 
     def greeting(self) -> Greeting:
         return Greeting(self.clients.lineage(), self._is_store, self.clients.is_swept)
@@ -81,19 +109,53 @@ class CallHandlers:
     def dispatch(self, call: ServedCall) -> Handler | None:
         """Return the handler that answers the call, or None if the call now waits in a group.
 
-        Pass a handler's exception to `failure`.
+        Pass a handler's response to `release`, and its exception to `failure`.
         """
-        if (join := self._joins.get(call.kind)) is not None:
-            assert isinstance(call, StreamCall)  # These calls have no route.
-            try:
-                join(call)
-            except (ValueError, TypeError):
-                return _refuse_malformed
-            if call.runner is not None:
-                return None
-        return self._handlers.get(call.kind, _refuse_unknown)
+        if call.kind not in self._handlers and call.kind not in self._joins:
+            return _refuse_unknown
+        if self._gate is None or self._gate.lets_pass(call):
+            return self._join(call) if call.kind in self._joins else self._handlers[call.kind]
+        return self._await_gate
+
+    async def _await_gate(self, call: ServedCall) -> Response | None:
+        assert self._gate is not None
+        try:
+            await self._gate.decide(call)
+        except (Denial, RequestError) as error:
+            if call.kind != EXECUTE:
+                raise
+            self._gate.commands.turn_away(call, error)
+            return await self._execute_screened(call)
+        handler = self._join(call) if call.kind in self._joins else self._handlers[call.kind]
+        return None if handler is None else await handler(call)
+
+    def _join(self, call: ServedCall) -> Handler | None:
+        assert isinstance(call, StreamCall)  # These calls have no route.
+        try:
+            self._joins[call.kind](call)
+        except (ValueError, TypeError):
+            return _refuse_malformed
+        return None if isinstance(call.runner, Group) else self._handlers[call.kind]
+
+    async def check_route(self, call: ServedCall) -> None:
+        """Let the request for one of Shoal's own routes pass, or raise as `Gate.decide` does."""
+        if self._gate is not None and not self._gate.lets_pass(call):
+            await self._gate.decide(call)
+
+    def release(self, call: ServedCall, response: Response) -> Response:
+        """Return the response, unless it has data that its caller may no longer see."""
+        if self._gate is None or call.kind in WRITING or self._gate.is_unchanged(call):
+            return response
+        return Response(UNAVAILABLE, _CHANGED.encode())
+
+    def check_caller(self, call: ServedCall) -> None:
+        """Like `release`, for a part of a response."""
+        if self._gate is not None and not self._gate.is_unchanged(call):
+            raise RequestError(_CHANGED, FailureCode.BUSY)
 
     def failure(self, error: Exception) -> Response:
+        if isinstance(error, Denial):
+            return Response(REFUSED, str(error).encode())
         if isinstance(error, RequestError):
             status = REFUSED if error.code is FailureCode.QUERY_RAISED else UNAVAILABLE
             return Response(status, error.reason[:1000].encode(errors="backslashreplace"))
@@ -105,8 +167,15 @@ class CallHandlers:
     async def _execute(self, call: ServedCall) -> Response:
         if self._server.leader is None:
             await self._availability.await_leader()
+        if call.request is not None:
+            return await self._execute_screened(call)
         request = for_whole_reply(call.data) if call.is_whole else call.data
         return Response(OK, await self._server.execute(request))
+
+    async def _execute_screened(self, call: ServedCall) -> Response:
+        assert self._gate is not None
+        request = for_whole_reply(call.data) if call.is_whole else call.data
+        return Response(OK, await self._gate.commands.execute(call, request, self._answer_max))
 
     async def _query(self, call: ServedCall) -> Response:
         if self._server.leader is None:
@@ -121,14 +190,23 @@ class CallHandlers:
         from kvstore.acl.lockout import lockout  # noqa: PLC0415
         from kvstore.codec.codec import read_command  # noqa: PLC0415
 
+        if call.credential is not None:  # At its level, the store itself refuses a lock-out.
+            return Response(OK, b"")
         command, _, actor = read_command(call.data)
         reason = await self._server.read(lambda _: lockout(self._replica.store, command, actor))
         return self._checked((reason or "").encode())
 
+    async def _tokens(self, _: ServedCall) -> Response:
+        from shoal.drivers.http.access.tokens import list_tokens  # noqa: PLC0415
+
+        assert self._gate is not None
+        return self._checked(await list_tokens(self._server, self._replica, self._gate.identities))
+
     async def _poll(self, call: StreamCall) -> Response:
         if self._availability.ends(-inf):
             return Response(UNAVAILABLE, self._server.why_not_ready().encode())
-        return await self._polls.answer(call.data, partial(call.stream.send_part, call))
+        send_part = partial(call.stream.send_part, call)
+        return await self._polls.answer(call.data, send_part, call.credential)
 
     def _checked(self, answer: object) -> Response:
         if not isinstance(answer, bytes):

@@ -8,8 +8,8 @@ from typing import Any, Protocol, TypeAlias
 
 from shoal.drivers.http.frames import Response
 
-#: Answers a call by itself.
-Handler: TypeAlias = Callable[[Any], Awaitable[Response]]
+#: Answers a call by itself, or returns None after it has put the call into a group.
+Handler: TypeAlias = Callable[[Any], Awaitable[Response | None]]
 
 
 class Responder(Protocol):
@@ -31,27 +31,33 @@ class ServedCall:
 
     Attributes:
         is_whole: Whether the reply to a batch may be long.
+        secret: The client's bearer token, or "".
+        credential: The actor with which it runs, once it has passed the gate. It is None for a
+            client that is trusted.
+        is_checked: Whether the replica has caught up since the call arrived.
+        request: What its `data` has stated, while it is in a group or after its screening.
     """
 
-    __slots__ = ("data", "is_whole", "kind")
+    __slots__ = ("credential", "data", "is_checked", "is_whole", "kind", "request", "secret")
+    credential: Credential | None
 
-    def __init__(self, kind: str, data: bytes, *, is_whole: bool) -> None:
-        self.kind, self.data, self.is_whole = kind, data, is_whole
+    def __init__(self, kind: str, data: bytes, secret: str, *, is_whole: bool = True) -> None:
+        self.kind, self.data, self.secret, self.is_whole = kind, data, secret, is_whole
+        self.is_checked = False
+        self.request: Any = None
 
 
 class StreamCall(ServedCall):
     """A call on a stream. Only such a call can be a poll, or wait in a group.
 
     Attributes:
-        request: While it is in a group, what its `data` has stated.
         runner: The task or the group that will answer it.
     """
 
-    __slots__ = ("number", "request", "runner", "stream")
-    request: Any
+    __slots__ = ("number", "runner", "stream")
 
     def __init__(self, stream: Responder, number: int, kind: str, data: bytes) -> None:
-        super().__init__(kind, data, is_whole=True)
+        super().__init__(kind, data, stream.secret)
         self.stream, self.number = stream, number
         self.runner: asyncio.Task[None] | SharedRunner | None = None
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from raft.sessions.lineage import Clusters
 from shoal.drivers.http.client import HttpClient
-from shoal.drivers.http.frames import CHANGES, LOCKOUT, LOST, PEEK, QUERY, UNKNOWN, Response
+from shoal.drivers.http.frames import CHANGES, LOCKOUT, LOST, PEEK, QUERY, TOKENS, UNKNOWN, Response
 
 #: Seconds for which a client that has met a server of 3.0 makes only the calls of 3.0.
 _GATHER_AGAIN: Final = 60.0
@@ -75,6 +75,11 @@ class StoreSession(HttpClient):
     async def lockout(self, command: bytes) -> str | None:
         """Return why a command would lock the store's administrators out, or None."""
         return (await self._ask(LOCKOUT, command)).body.decode(errors="replace") or None
+
+    async def tokens(self) -> bytes | None:
+        """Return the answer to the call `tokens`, or None if the server lacks that call."""
+        response = await self._ask(TOKENS, b"")
+        return None if response.status == UNKNOWN else response.body
 
     async def changes(self, request: bytes, timeout: float) -> bytes | None:
         """Return the answer to a poll, or None if the changes are no longer kept."""

@@ -30,6 +30,8 @@ from shoal.drivers.http.frames import (
     PEEK,
     QUERY,
     SMALL,
+    TOKENS,
+    UNKNOWN,
     Response,
     from_header,
 )
@@ -44,7 +46,7 @@ _NO_STREAM: Final = "it has no stream ({}): a proxy must pass WebSockets"
 _NO_STORE: Final = Response(422, b"the server's application is not a `kvstore.Replica`")
 _TOO_LARGE: Final = Response(413, b"the request has over 64 KiB")
 #: The calls that a POST can carry.
-_POSTED: Final = (EXECUTE, QUERY, PEEK, LOCKOUT)
+_POSTED: Final = (EXECUTE, QUERY, PEEK, LOCKOUT, TOKENS)
 _REPLACED: Final = "a restore has replaced this server's cluster"
 #: With these statuses, a proxy reports that its server is down.
 _DOWN: Final = (502, 503, 504)
@@ -214,6 +216,8 @@ class Streams:
         # A server of 3.0 runs each as a query, whose result is also right for `peek`.
         if status == OK and call.kind == LOCKOUT and headers.get(CALL_HEADER) != LOCKOUT:
             return _TOO_LARGE
+        if status == OK and call.kind == TOKENS and headers.get(CALL_HEADER) != TOKENS:
+            return Response(UNKNOWN, b"")
         if (cluster := headers.get(CLUSTER_HEADER)) is not None:
             self._offered.setdefault(url, -inf)
         return Response(status, body, from_header(cluster or ""))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft.statemachine import Extended
 from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.drivers.raft_driver.reads import barrier
 
 if TYPE_CHECKING:
     from kvstore.replica import Replica
@@ -20,6 +21,7 @@ class Internals:
     Attributes:
         base: The application, or its base if it is an `Extended`. Only a function that is passed
             to `RaftDriver.read` may access its state.
+        is_extended: Whether the application is an `Extended`.
         replica: `base`, if that is a `kvstore.Replica`.
         clients: The record of the remote clients.
         expiries: The certificates whose expiry the metrics report.
@@ -30,6 +32,7 @@ class Internals:
         application, self.config, self.settings = server._constructed_with()
         self.clients, self.expiries = server._clients, server._expiries
         self.base = base = application.base if isinstance(application, Extended) else application
+        self.is_extended = base is not application
         module = sys.modules.get("kvstore.replica")  # Other applications need no kvstore.
         self.replica: Replica | None = base if module and isinstance(base, module.Replica) else None
 
@@ -52,6 +55,12 @@ class Internals:
         Its future ends either way.
         """
         return self._server._started().cancel(outcome)
+
+    def start_urgent_barrier(self) -> asyncio.Future[None]:
+        """Start a linearizable read without a result, which a flood of reads does not delay."""
+        read = barrier()
+        read.is_urgent = True
+        return self._server._open().read(read)
 
     def report_progress(self, ranges: Container[tuple[str | None, str | None]]) -> None:
         """Notify the idle watches of these ranges, if the history no longer has their start."""

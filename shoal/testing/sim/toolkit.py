@@ -13,12 +13,14 @@ from kvstore.change import Event
 from kvstore.commands import Command, Delete, Put, Range, SessionOpen, Txn
 from kvstore.keys import HIDDEN
 from kvstore.replica import Replica
+from kvstore.replica_access import identify
 from raft import Config
 from raft.statemachine import MemoryStorage
 from shoal.coordination.driver.driver_coordinator import DriverCoordinator
 from shoal.coordination.errors import OutcomeUnknown
 from shoal.drivers import RaftDriver, TcpTransport
 from shoal.drivers.http import serve_clients
+from shoal.drivers.http.access.payloads import for_store
 from shoal.remote.base import Options
 from shoal.remote.http_backend import HttpBackend
 from shoal.remote.url import Url
@@ -168,7 +170,12 @@ class SimulatedHttpBackend(HttpBackend):
         """
         answer = await super()._query(data, stale=stale)
         replica = self._cluster.lagging_replica() if stale and self._cluster else None
-        return answer if replica is None else replica.query(data)
+        if replica is None:
+            return answer
+        credential = identify(replica, (self._options.token or "").strip())
+        if credential is None and self._options.token:  # That server would need a quorum check.
+            return answer
+        return replica.query(for_store(data, credential))
 
     async def _submit(self, command: Command, data: bytes) -> bytes:
         if self._host.is_ambushed(WRITING) and not _is_bookkeeping(command):

@@ -20,7 +20,9 @@ async def answer(servers, request):
         parts.append(part)
 
     server, parts = servers.servers["a"], []
-    response = await changes.Polls(server, server._constructed_with()[0]).answer(request, send_part)
+    response = await changes.Polls(server, server._constructed_with()[0]).answer(
+        request, send_part, None
+    )
     return response.status, [*parts, response.body]
 
 

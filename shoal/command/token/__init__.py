@@ -1,0 +1,5 @@
+"""`shoal token`: create, list and revoke the access tokens of `https://` clients."""
+
+from shoal.command.token.parser import main
+
+__all__ = ["main"]

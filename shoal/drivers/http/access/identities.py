@@ -1,0 +1,71 @@
+"""Decides from a client's secret who it is."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvstore import Credential
+from kvstore.acl.access import Acl
+from kvstore.acl.rules import Level
+from kvstore.replica import Replica
+from kvstore.replica_access import has_access_control, identify, verifies_credentials
+from shoal.drivers.http.access.calls import Denial
+
+#: Begins each secret that Shoal generates.
+SECRET_PREFIX: Final = "shoal_"  # noqa: S105
+NEEDS_LEVEL: Final = (
+    "tokens need the store's feature level 5: upgrade every server, and give it"
+    " `Replica(feature_level=5)` or `--feature-level 5`"
+)
+
+
+class Identities:
+    """Reads a replica's tokens from the event loop. An answer can be outdated.
+
+    Attributes:
+        require_token: The argument of `serve_clients`.
+    """
+
+    def __init__(self, replica: Replica, *, require_token: bool | None) -> None:
+        self._replica, self.require_token = replica, require_token
+
+    @property
+    def acl(self) -> Acl:
+        """The tokens, for single look-ups. `Store.acl` belongs to the application's thread."""
+        return self._replica.store._state.acl
+
+    def needs_token(self) -> bool:
+        """Return whether this port refuses a client without a token."""
+        if self.require_token is None:
+            return has_access_control(self._replica)
+        return self.require_token
+
+    def identify(self, secret: str) -> Credential | None:
+        """Return the credential, or None for a client that is trusted, or raise `Denial`."""
+        if not secret:
+            if self.needs_token():
+                raise Denial("this server needs a token: pass `token`, or set $SHOAL_TOKEN")
+            return None
+        if (credential := identify(self._replica, secret)) is not None:
+            return credential
+        if not (self._is_meant_for_store(secret) or self.require_token):
+            return None
+        if verifies_credentials(self._replica):
+            raise Denial("the token is unknown, revoked or expired")
+        raise Denial(NEEDS_LEVEL)
+
+    def _is_meant_for_store(self, secret: str) -> bool:
+        """Before a store has access control, a proxy may add a bearer token of its own."""
+        return (
+            secret.startswith(SECRET_PREFIX)
+            or has_access_control(self._replica)
+            or self.acl.resolve(secret) is not None
+        )
+
+    def check(self, credential: Credential | None, resource: str, level: Level) -> None:
+        """Raise `Denial` unless a client is trusted, or has a permission on the whole store."""
+        if credential is not None:
+            rules = self.acl.authorizer(credential, self._replica.store._state.clock)
+            if rules is None or not rules.decide(resource, "", level):
+                needed = f"`{resource}` {level.name.lower()}"
+                raise Denial(f"the token {credential.accessor!a} lacks the permission {needed}")
