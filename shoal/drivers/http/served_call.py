@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from shoal.drivers.http.frames import Response
+
+if TYPE_CHECKING:
+    from kvstore import Credential
 
 #: Answers a call by itself, or returns None after it has put the call into a group.
 Handler: TypeAlias = Callable[[Any], Awaitable[Response | None]]
@@ -14,6 +17,8 @@ Handler: TypeAlias = Callable[[Any], Awaitable[Response | None]]
 
 class Responder(Protocol):
     """The stream on which a call has arrived."""
+
+    secret: str
 
     def respond(self, call: StreamCall, status: int, body: bytes) -> None: ...
     def answer_alone(self, call: StreamCall, handler: Handler) -> None: ...

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 import shoal
-from kvstore import Compact
+from kvstore import Compact, SetToken, Token, parse_rules
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.remote.conformance import SCENARIOS
@@ -106,19 +106,59 @@ class ToolkitRig(Rig):
         return next(it.name for it in hosts if f"//{it.address}:" in store._backend._client.current)
 
 
+class TokenRig(ToolkitRig):
+    """Its clients may write the scenario's prefix, and two keys that the suite uses beside it."""
+
+    async def restrict(self, prefix):
+        rules = f'key_prefix "{prefix}" {{ policy = "write" }} key "any" {{ policy = "read" }}'
+        rules += f' key "{prefix[:-1]}0" {{ policy = "write" }}'
+        team = Token("team", "shoal_team", rules=parse_rules(rules))
+        async with shoal.connect(self.url) as store:
+            assert await store.execute(SetToken(Token("admin", "shoal_admin", management=True)))
+        async with shoal.connect(self.url, token="shoal_admin") as store:
+            assert await store.execute(SetToken(team))
+        async with self.connect() as store:
+            with pytest.raises(shoal.StoreRefused):
+                await store.get("other")
+
+    def connect(self, **options):
+        return shoal.connect(self.url, token="shoal_team", **options)
+
+    async def compact(self, _store, revision):
+        async with shoal.connect(self.url, token="shoal_admin") as store:
+            assert await store.execute(Compact(revision))
+
+
 RIGS = {"postgresql": PostgresqlRig, "http": ToolkitRig}
+
+
+async def idle():
+    await asyncio.Event().wait()
 
 
 @pytest.mark.parametrize("url", URLS)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_conformance(url, scenario):
-    async def idle():
-        await asyncio.Event().wait()
-
     async def run(cluster):
         async with asyncio.timeout(600):
             rig = RIGS.get(url.partition(":")[0], Rig)
             await scenario(rig(url, cluster._world), "test/")
+
+    simulate(idle, seconds=0, then=run)
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(each, marks=[pytest.mark.simulation] if number % 10 else [])
+        for number, each in enumerate(SCENARIOS)
+    ],
+)
+def test_conformance_with_a_token_for_one_prefix(scenario):
+    async def run(cluster):
+        async with asyncio.timeout(600):
+            await (rig := TokenRig("http://a,b,c", cluster._world)).restrict("test/")
+            await scenario(rig, "test/")
 
     simulate(idle, seconds=0, then=run)
 

@@ -13,6 +13,7 @@ import pytest
 from raft.statemachine import check_backup
 from shoal.command.kv import parser as kv
 from shoal.command.queue import parser as queue
+from shoal.command.token import parser as token
 from tests.manual import ROOT, blocks, page
 from tests.support.ports import free_place
 from tests.support.source import FIVE
@@ -22,7 +23,11 @@ PAGE = "reference/commands.md"
 
 @pytest.mark.parametrize(
     ("commands", "first", "end"),
-    [(kv.COMMANDS, "Keys", "Queues"), (queue.COMMANDS, "Queues", "Status")],
+    [
+        (kv.COMMANDS, "Keys", "Queues"),
+        (queue.COMMANDS, "Queues", "Status"),
+        (token.COMMANDS, "Tokens", "Exit codes"),
+    ],
 )
 def test_every_command_is_described(commands, first, end):
     text = page(PAGE).partition(f"\n## {first}\n")[2].partition(f"\n## {end}\n")[0]
