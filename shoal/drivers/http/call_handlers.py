@@ -144,13 +144,13 @@ class CallHandlers:
 
     def release(self, call: ServedCall, response: Response) -> Response:
         """Return the response, unless it has data that its caller may no longer see."""
-        if self._gate is None or call.kind in WRITING or self._gate.is_unchanged(call):
+        if self._gate is None or call.kind in WRITING or self._gate.identities.is_unchanged(call):
             return response
         return Response(UNAVAILABLE, _CHANGED.encode())
 
     def check_caller(self, call: ServedCall) -> None:
         """Like `release`, for a part of a response."""
-        if self._gate is not None and not self._gate.is_unchanged(call):
+        if self._gate is not None and not self._gate.identities.is_unchanged(call):
             raise RequestError(_CHANGED, FailureCode.BUSY)
 
     def failure(self, error: Exception) -> Response:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +13,7 @@ from raft.sessions import Close, Register, RequestMalformed, SessionRegistered, 
 from raft.sessions.batches import split_requests
 from raft.statemachine import FailureCode, RequestCompleted
 from shoal.drivers.http.access.calls import Denial, NeedsQuorumCheck
+from shoal.drivers.http.access.identities import Identities
 from shoal.drivers.http.access.payloads import EXTENSION, Payloads, for_store
 from shoal.drivers.http.access.session_ids import NO_SESSION, SessionKeys, decrypt, encrypt
 from shoal.drivers.http.served_call import ServedCall
@@ -38,11 +38,7 @@ class _Rejection(RequestMalformed):
 
 
 class Commands:
-    """Screens the requests of Raft sessions, and executes the result.
-
-    Args:
-        is_unchanged: Returns whether a call's secret still identifies the same caller.
-    """
+    """Screens the requests of Raft sessions, and executes the result."""
 
     def __init__(
         self,
@@ -50,10 +46,10 @@ class Commands:
         replica: Replica,
         payloads: Payloads,
         keys: SessionKeys,
-        is_unchanged: Callable[[ServedCall], bool],
+        identities: Identities,
     ) -> None:
         self._server, self._replica, self._clients = server, replica, Internals(server).clients
-        self._payloads, self._keys, self._is_unchanged = payloads, keys, is_unchanged
+        self._payloads, self._keys, self._identities = payloads, keys, identities
 
     def screen(self, call: ServedCall) -> None:
         """Set `call.request` for `execute`. Each request of a batch is refused alone."""
@@ -126,7 +122,7 @@ class Commands:
             answer = await self._server.query(query)
         except RequestError as error:
             return _unsent(error)
-        if not self._is_unchanged(call):  # The store's refusal is no result of an earlier copy.
+        if not self._identities.is_unchanged(call):  # An earlier copy may have another result.
             return RequestError("the token has changed", FailureCode.BUSY)
         if answer == _WRITES:
             return _rejected(str(_may_not_write(call)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.replica import Replica
-from kvstore.replica_access import has_access_control
 from shoal.drivers.http.access.calls import Admit, Denial, NeedsQuorumCheck
 from shoal.drivers.http.access.commands import Commands
 from shoal.drivers.http.access.identities import Identities
@@ -24,7 +23,7 @@ class Gate:
     """A call may run once `lets_pass` has returned true, or `decide` has returned.
 
     It then has its `credential`, with which it must run. Before the answer to a call that is not
-    `WRITING`, `is_unchanged` must be true.
+    `WRITING`, `identities.is_unchanged` must be true.
     """
 
     def __init__(
@@ -36,12 +35,11 @@ class Gate:
         require_token: bool | None,
         admit: Admit | None,
     ) -> None:
-        self._replica, self._availability = replica, availability
-        self._require_token, self._admit = require_token, admit
+        self._availability, self._require_token, self._admit = availability, require_token, admit
         self._clients, self._quorum = Internals(server).clients, QuorumChecks(server)
         self.identities = identities = Identities(replica, require_token=require_token)
         self._keys, payloads = SessionKeys(server, replica, identities), Payloads(identities, admit)
-        self.commands = Commands(server, replica, payloads, self._keys, self.is_unchanged)
+        self.commands = Commands(server, replica, payloads, self._keys, identities)
         self._checks = Permissions(replica, identities, payloads, self.commands).checks
 
     def lets_pass(self, call: ServedCall) -> bool:
@@ -69,15 +67,6 @@ class Gate:
         except NoKey:
             await self._keys.create()
             self._check(call)
-
-    def is_unchanged(self, call: ServedCall) -> bool:
-        """Return whether the call's secret still identifies the same caller."""
-        if not call.secret:  # This has fewer steps.
-            return self._require_token is not None or not has_access_control(self._replica)
-        try:
-            return self.identities.identify(call.secret) == call.credential
-        except Denial:
-            return False
 
     def _check(self, call: ServedCall) -> None:
         if call.kind not in self._checks:

@@ -10,6 +10,7 @@ from kvstore.acl.rules import Level
 from kvstore.replica import Replica
 from kvstore.replica_access import has_access_control, identify, verifies_credentials
 from shoal.drivers.http.access.calls import Denial
+from shoal.drivers.http.served_call import ServedCall
 
 #: Begins each secret that Shoal generates.
 SECRET_PREFIX: Final = "shoal_"  # noqa: S105
@@ -27,17 +28,17 @@ class Identities:
     """
 
     def __init__(self, replica: Replica, *, require_token: bool | None) -> None:
-        self._replica, self.require_token = replica, require_token
+        self._replica, self._store, self.require_token = replica, replica.store, require_token
 
     @property
     def acl(self) -> Acl:
         """The tokens, for single look-ups. `Store.acl` belongs to the application's thread."""
-        return self._replica.store._state.acl
+        return self._store._state.acl
 
     def needs_token(self) -> bool:
         """Return whether this port refuses a client without a token."""
-        if self.require_token is None:
-            return has_access_control(self._replica)
+        if self.require_token is None:  # The first test spares a store without tokens two calls.
+            return self._store._state.acl.is_in_use and has_access_control(self._replica)
         return self.require_token
 
     def identify(self, secret: str) -> Credential | None:
@@ -54,6 +55,15 @@ class Identities:
             raise Denial("the token is unknown, revoked or expired")
         raise Denial(NEEDS_LEVEL)
 
+    def is_unchanged(self, call: ServedCall) -> bool:
+        """Return whether the secret of a call that has passed still identifies the same caller."""
+        if not (call.secret or self._store._state.acl.is_in_use):
+            return True
+        try:
+            return self.identify(call.secret) == call.credential
+        except Denial:
+            return False
+
     def _is_meant_for_store(self, secret: str) -> bool:
         """Before a store has access control, a proxy may add a bearer token of its own."""
         return (
@@ -65,7 +75,7 @@ class Identities:
     def check(self, credential: Credential | None, resource: str, level: Level) -> None:
         """Raise `Denial` unless a client is trusted, or has a permission on the whole store."""
         if credential is not None:
-            rules = self.acl.authorizer(credential, self._replica.store._state.clock)
+            rules = self.acl.authorizer(credential, self._store._state.clock)
             if rules is None or not rules.decide(resource, "", level):
                 needed = f"`{resource}` {level.name.lower()}"
                 raise Denial(f"the token {credential.accessor!a} lacks the permission {needed}")

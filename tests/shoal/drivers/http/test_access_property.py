@@ -47,7 +47,7 @@ class Calls:
         key, prefix, session = self.key(), self.prefix(), self.rng.choice(self.sessions)
         return self.rng.choice(
             [
-                *(each(key) for each in (kv.Get, kv.Delete, kv.Increment)),
+                *(each(key) for each in (kv.Get, kv.Delete)),
                 *(each(prefix) for each in (kv.Range, kv.Keys)),
                 kv.DeleteRange(start=prefix, end=prefix_end(prefix)),
                 kv.Put(key, b"own"),
@@ -66,6 +66,7 @@ class Calls:
             kv.DropToken("search"),
             kv.Reconfigure(acl=kv.AclMode.ALLOW),
             kv.Compact(5),
+            kv.Increment(self.key()),
             self.claim(),
         ]
         both = kv.Txn(then=(self.operation(), self.operation()))
