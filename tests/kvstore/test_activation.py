@@ -89,7 +89,8 @@ def test_a_new_cluster_has_the_highest_level_at_its_first_command(make):
     assert cluster.submit(kv.Reconfigure(depth_max=2))
     assert cluster.levels() == {5}
     server = cluster.servers["b"]
-    assert (server.feature_level, server.unused_feature_level, server.version) == (5, 0, 1)
+    assert (server.feature_level, server.unused_feature_level) == (5, 0)
+    assert server.control.version("application") == 1
 
 
 def test_a_new_cluster_can_stay_at_level_4():

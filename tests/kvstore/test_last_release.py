@@ -11,6 +11,7 @@ import pytest
 
 import kvstore as kv
 from kvstore import replica as replica_module
+from kvstore.acl.credentials import credential_for
 from kvstore.codec.command_forms import COMMANDS
 from kvstore.commands import unchecked_delete_range
 from kvstore.state.state import State
@@ -23,6 +24,7 @@ PREFIXES = ["", "a", "a/", "a/b", "b/", "é", "\0x/"]
 VALUES = [b"", b"7", b"-1", b"a longer value" * 9]
 SESSIONS = ["s", "t", "u"]
 ACTORS = [None, "root", "root", "alice", "bob"]
+LEVEL_5 = [kv.Reconfigure(depth_max=2), kv.SetToken(kv.Token("alice"), ttl=kv.seconds(1))]
 ODD = [None, True, 1.5, 0, -1, 2**63, 2**64 - 1, "", "\0", "x" * 5000, b"", b"\xc1", (), ((1,),)]
 
 
@@ -131,6 +133,7 @@ class Commands:
             kv.DropRole("r"),
             *[kv.SetToken(some(kv.Token, ACTORS[3:], **links, rules=rules, expires=expires))] * 3,
             some(kv.DropToken, ACTORS[3:]),
+            self.rng.choice(LEVEL_5),
             kv.Configure(config(acl=self.rng.choice(list(kv.AclMode)))),
             kv.Configure(some(config, **history, history_bytes=[None, 900], soft_quotas=[True])),
         ])  # fmt: skip
@@ -139,7 +142,8 @@ class Commands:
         """Return a command's bytes. An eighth of them are damaged."""
         kinds = [self.write, self.read, self.check, self.txn, self.upkeep, self.administration]
         draw = draw or self.rng.choices(kinds, [16, 5, 1, 8, 10, 4])[0]
-        data = kv.encode_command(draw(), actor=self.rng.choice(ACTORS))
+        actor = self.rng.choice(ACTORS) if self.rng.random() < 0.97 else credential_for("root", "")
+        data = kv.encode_command(draw(), actor=actor)
         return damaged(data, self.rng) if self.rng.random() < 1 / 8 else data
 
 

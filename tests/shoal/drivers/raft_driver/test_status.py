@@ -129,7 +129,8 @@ async def test_a_large_history_is_a_problem_until_it_has_a_limit(cluster, monkey
         (kv.Put("a", bytes(20_000)), 1),
         (kv.Configure(kv.Config(feature_level=4, history_bytes=1 << 20)), 0),
     ]
-    for application in kv.Replica(), Extended(kv.Replica(), Digested()):
+    first, second = kv.Replica(feature_level=4), kv.Replica(feature_level=4)
+    for application in first, Extended(second, Digested()):
         async with alone(application) as server:
             for command, problems in steps:
                 await server.submit(kv.encode_command(command))
