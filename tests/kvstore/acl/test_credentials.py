@@ -113,7 +113,8 @@ def test_only_a_log_is_decoded_with_credentials():
     data = kv.encode_command(kv.Get("a"), now=5, actor=TEAM)
 
     assert data.hex() == f"95010905c424{TEAM.digest.hex()}7465616da161"
-    assert kv.decode_command(data, credentials=True) == (kv.Get("a"), 5, TEAM)
+    assert kv.read_entry(data) == (kv.Get("a"), 5, TEAM)
+    assert type(kv.read_command(data)[0]) is kv.Unknown
     with pytest.raises(kv.DecodeError):
         kv.decode_command(data)
 
