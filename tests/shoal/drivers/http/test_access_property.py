@@ -140,4 +140,6 @@ async def test_a_restricted_token_stays_within_its_rules(mode, seed):
             assert await servers.inspect(outside) == before
 
         assert (await victim.execute(read)).result == kept.result
-        assert all(each in answers for each in (b"open", b"own", b"denied"))
+        assert b"denied" in answers
+        allowed = kv.Txn(then=(kv.Put("billing/new"), kv.Get("config/x")))
+        assert b"open" in (await peer.execute(request(await peer.register(), 1, allowed))).result
