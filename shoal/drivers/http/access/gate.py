@@ -60,7 +60,7 @@ class Gate:
         if not call.secret:
             self.identities.identify("")  # Strangers cost no quorum check.
         await self._availability.await_leader()
-        await self._quorum.catch_up()
+        await self._quorum.catch_up(joins=not call.secret)
         call.is_checked = True
         try:
             self._check(call)

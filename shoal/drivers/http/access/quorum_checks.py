@@ -25,13 +25,15 @@ class QuorumChecks:
         self._read: asyncio.Future[None] | None = None
         self.has_passed = False
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, *, joins: bool = False) -> None:
         """Return once the replica has every command that was acknowledged before this call.
+
+        With `joins`, a check that has already begun is enough.
 
         Raises:
             RequestError: No quorum has confirmed that.
         """
-        earlier = self._begun
+        earlier = self._ended if joins else self._begun
         while self._ended <= earlier:
             await asyncio.wait([self._read or self._begin()])  # It outlasts a cancelled caller.
         if self._failure is not None:
