@@ -7,6 +7,7 @@ import pytest
 import kvstore as kv
 from raft import Config
 from raft.statemachine import Extended, InlineStateMachine, MemoryStorage
+from raft.statemachine.health import Health
 from tests.raft.statemachine.support import Ledger
 
 pytestmark = pytest.mark.slow
@@ -158,6 +159,8 @@ def test_an_earlier_release_halts_at_the_activation_and_recovers_when_it_is_upgr
     cluster.deploy(Earlier, "c")
     assert "kvstore" in cluster.servers["c"].problem
     assert [cluster.servers["a"].may_promote(name) for name in "bc"] == [True, False]
+    health = Health(cluster.servers[cluster.leader])
+    assert any("version 5" in problem.text for problem in health.problems())
 
     cluster.deploy(kv.Replica, "c")
 
@@ -177,6 +180,21 @@ def test_restored_data_keeps_its_level(make, level, kind):
     assert cluster.submit(kv.Get("old")).entry
     assert cluster.levels() == {level}
     assert cluster.servers["b"].feature_level == level
+
+
+def test_a_backup_has_an_activation_that_its_server_has_yet_to_apply():
+    cluster = existing()
+    cluster.request(cluster.leader, "hold_versions", True)
+    cluster.deploy(asking)
+    cluster.servers[cluster.leader].hold_versions(False, cluster.now)
+    server = cluster.servers["a"]
+    for _ in range(100):
+        cluster.run(0.05)
+        if b"kvstore" in (backup := server.applier.backup()):
+            break
+    assert server.feature_level == 4
+
+    assert Servers(kv.Replica, initial_state=backup).submit(kv.Reconfigure(depth_max=2))
 
 
 def test_a_wrapper_must_be_able_to_raise_the_level():
