@@ -1,6 +1,7 @@
 """A command with a credential has exactly its token's rules, in every mode."""
 
 from random import Random
+from urllib.parse import quote
 
 import attrs
 import msgpack
@@ -169,6 +170,15 @@ def test_other_bytes_get_no_credential(data):
 def test_a_recipe_has_one_spelling(prefix, name):
     assert recipe_of(prefix, prefix_end(prefix)) == name
     assert recipe_of(prefix, None) is recipe_of(prefix, "\0shoal0") is None
+
+
+def test_each_character_has_the_spelling_that_clients_use():
+    for character in map(chr, range(1, 300)):
+        escaped = "".join(f"%{byte:02X}" for byte in character.encode())
+        for spelling in character, escaped:
+            prefix = f"\0shoal/lock/{spelling}/"
+            expected = character if spelling == quote(character, safe="") else None
+            assert recipe_of(prefix, prefix_end(prefix)) == expected
 
 
 def test_a_recipes_keys_need_the_permission_of_its_name():
