@@ -26,6 +26,22 @@ def bearer(name):
     return {"Authorization": f"Bearer {secret(name)}"} if name else {}
 
 
+class Echo:
+    def apply(self, index, command):
+        return b"ran " + command
+
+    def query(self, query):
+        return b"read " + query
+
+    def snapshot(self):
+        return b""
+
+    def restore(self, data):
+        pass
+
+    state_digest = snapshot
+
+
 class TokenPeer(Peer):
     async def raw(self, call, body):
         """Return the status and the body of the response to a call with these bytes."""

@@ -214,7 +214,7 @@ async def test_a_malformed_answer_to_a_poll_is_a_refusal(answer):
 @on_loop
 async def test_a_token_for_one_prefix_resumes_a_watch_and_execute_is_anonymous(is_remote):
     rules = kv.parse_rules('key_prefix "app/" { policy = "write" }')
-    async with Servers() as servers:
+    async with Servers(require_token=False) as servers:
         await servers.submit(kv.SetToken(kv.Token("root", management=True)))
         await servers.submit(kv.SetToken(kv.Token("app", rules=rules)))
         await servers.submit(kv.Configure(kv.Config(acl=kv.AclMode.DENY)))

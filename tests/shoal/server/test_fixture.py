@@ -83,10 +83,11 @@ def test_the_guides_tests_pass_together(options, tmp_path, monkeypatch):
 
 
 @pytest.mark.simulation
-def test_the_guides_test_under_faults_passes(tmp_path, monkeypatch):
+@pytest.mark.parametrize("guide", [CLIENTS, "how-to/teams.md"])
+def test_the_guides_test_under_faults_passes(guide, tmp_path, monkeypatch):
     monkeypatch.setitem(ENVIRONMENT, "SHOAL_SEED", "1")
     (tmp_path / "client.py").write_text(block(CLIENTS, "usage: client.py"))
-    (tmp_path / "test_visits.py").write_text(block(CLIENTS, "shoal.testing.faults"))
+    (tmp_path / "test_visits.py").write_text(block(guide, "shoal.testing.faults"))
 
     assert "1 passed in" in run_pytest(tmp_path)
 

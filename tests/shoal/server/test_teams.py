@@ -9,12 +9,9 @@ from shoal.drivers.http import serve_clients
 from shoal.server import serve_admin
 from shoal.server.routes import OperatorRoutes
 from tests.manual import blocks
-from tests.shoal.drivers.http.test_access import Echo
-from tests.shoal.server.test_fixture import run_pytest
-from tests.support.environment import ENVIRONMENT
 from tests.support.guide_service import CLIENTS, Service, block
 from tests.support.http_clients import HOST, on_loop
-from tests.support.token_servers import Teams, secret
+from tests.support.token_servers import Echo, Teams, secret
 
 pytestmark = pytest.mark.real_time
 
@@ -140,12 +137,3 @@ def test_a_flag_decides_whether_a_token_is_required(flag, code, tmp_path):
     """
     with Service(tmp_path, extended=True) as service:
         assert service.shell(script).split() == ["ready", str(code), str(code)]
-
-
-@pytest.mark.simulation
-def test_the_guides_test_under_faults_passes(tmp_path, monkeypatch):
-    monkeypatch.setitem(ENVIRONMENT, "SHOAL_SEED", "1")
-    (tmp_path / "client.py").write_text(block(CLIENTS, "usage: client.py"))
-    (tmp_path / "test_invoices.py").write_text(block(GUIDE, "shoal.testing.faults"))
-
-    assert "1 passed in" in run_pytest(tmp_path)

@@ -76,9 +76,10 @@ async def test_a_bad_request_fails_alone_and_costs_no_command():
 @on_loop
 async def test_a_denied_session_fails_alone_and_is_not_reported_as_missing():
     token = kv.Token("team", rules=(kv.Rule("session", "ours", kv.Level.WRITE),))
-    async with Servers() as servers, connected(servers) as peer:
+    async with Servers(require_token=False) as servers, connected(servers) as peer:
         await open_sessions(servers, ["own"], node="ours")
         await open_sessions(servers, ["foreign"], node="theirs")
+        assert await servers.submit(kv.SetToken(kv.Token("root", management=True)))
         for command in kv.SetToken(token), kv.Configure(kv.Config(acl=kv.AclMode.DENY)):
             assert await servers.submit(command)
 

@@ -98,8 +98,9 @@ async def test_a_compacted_or_malformed_position_fails_alone():
 @on_loop
 async def test_tokens_do_not_share_their_answers():
     tokens = [kv.Token(it, rules=(kv.Rule("key", f"key/{it}", kv.Level.READ),)) for it in "ab"]
-    async with Servers() as servers, connected(servers) as peer:
+    async with Servers(require_token=False) as servers, connected(servers) as peer:
         written = [[await put(servers, f"key/{it}")] for it in "ab"]
+        assert await servers.submit(kv.SetToken(kv.Token("root", management=True)))
         for command in *map(kv.SetToken, tokens), kv.Configure(kv.Config(acl=kv.AclMode.DENY)):
             assert await servers.submit(command)
 
