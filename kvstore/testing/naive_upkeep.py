@@ -284,7 +284,7 @@ def configure(run: Run, command: Configure) -> ConfigureOk:
 def reconfigure(run: Run, command: Reconfigure) -> ConfigureOk:
     """Apply a `Reconfigure` command to the reference model."""
     run.allow("configure")
-    fields = attrs.asdict(run.state.config) | dict(command.changes)
+    fields: dict[str, Any] = attrs.asdict(run.state.config) | dict(command.changes)
     try:
         config = stored_config(fields | {"acl": AclMode(fields["acl"])})
     except ValueError as error:

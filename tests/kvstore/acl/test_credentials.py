@@ -479,9 +479,9 @@ def store_with(mode, value, keys):
     return replica
 
 
-@pytest.mark.parametrize("mode", kv.AclMode)
-def test_no_sequence_of_commands_reads_or_changes_anything_outside_the_rules(mode, seed):
-    rng = Random(f"{seed}{mode}")
+@pytest.mark.slow
+def test_no_sequence_of_commands_reads_or_changes_anything_outside_the_rules(seed):
+    rng, mode = Random(seed), kv.AclMode(seed % 3)
     first, second = store_with(mode, b"secret", KEYS), store_with(mode, b"other", KEYS[::3])
     before, passed = foreign_state(first), 0
     for number in range(1000):

@@ -301,7 +301,7 @@ class Mirror(Alarm):
         self.count(index, now)
 
 
-def mirrored(level=None, **options):
+def mirrored(*, level=None, **options):
     replica = kv.Replica(feature_level=level)
     return Extended(replica, Mirror(replica, **options))
 
@@ -325,7 +325,7 @@ def test_one_entry_changes_both_states():
 
 @pytest.mark.parametrize("time", [lambda _: 0.0, lambda now: now * 1000, lambda now: now + 1e9])
 def test_a_wrong_time_from_the_extension_warns_once_at_level_4(time):
-    server = Server(mirrored(4, time=time))
+    server = Server(mirrored(level=4, time=time))
     with warnings.catch_warnings(record=True, action="always") as caught:
         server.call(for_extension(b"1"))
         server.run(2)
