@@ -86,5 +86,5 @@ def test_on_a_driver(scenario):
 @pytest.mark.parametrize("scenario", SCENARIOS)
 @on_loop
 async def test_over_https(scenario):
-    async with Servers() as servers:
+    async with Servers(require_token=False) as servers:
         await scenario(await servers.store())

@@ -94,6 +94,7 @@ class Calls:
             lambda: (rng.choice(["query", "peek", "lockout", "tokens"]), self.command()),
             lambda: ("changes", (start, end, 0, 0.001, actor)),
             lambda: ("changes", (self.key(), 0, 0.001, self.command())),
+            lambda: ("changes", ("billing/y", 0, 0.001, kv.encode_command(kv.Range(start)))),
             lambda: ("changes", (kv.encode_command(self.claim()), 1, 0.001)),
             lambda: ("confirm", (start, end, 0, actor)),
             lambda: ("renew", (rng.choice(self.sessions), actor, 0)),
