@@ -20,7 +20,7 @@ def extended(replica=None):
 
 @pytest.mark.parametrize("make", [kv.Replica, extended])
 def test_a_locked_store_is_restored_with_a_new_token(make, tmp_path):
-    denying = kv.Config(acl=kv.AclMode.DENY, feature_level=4, value_size_max=99)
+    denying = kv.Config(acl=kv.AclMode.DENY, feature_level=5, value_size_max=99)
     own_put, own_get = (for_extension(kv.encode_command(it("own"))) for it in (kv.Put, kv.Get))
     revisions = []
 
@@ -29,8 +29,11 @@ def test_a_locked_store_is_restored_with_a_new_token(make, tmp_path):
             server = rig.servers["a"]
             revisions.append((await store.execute(kv.Put("flag", b"on"))).entry.mod_revision)
             await server.submit(own_put)
-            await server.submit(kv.encode_command(kv.Configure(denying)))
-            assert not await store.execute(kv.SetToken(kv.Token("root", management=True)))
+            root = kv.Token("root", management=True)
+            for command in kv.SetToken(root, ttl=kv.seconds(10)), kv.Configure(denying):
+                assert kv.decode_result(await server.submit(kv.encode_command(command)))
+            await asyncio.sleep(15)
+            assert not await store.execute(kv.SetToken(root), actor="root")
             (tmp_path / "backup").write_bytes(await server.backup())
 
     async def restore():
