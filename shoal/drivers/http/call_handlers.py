@@ -144,7 +144,9 @@ class CallHandlers:
 
     def release(self, call: ServedCall, response: Response) -> Response:
         """Return the response, unless it has data that its caller may no longer see."""
-        if self._gate is None or call.kind in WRITING or self._gate.identities.is_unchanged(call):
+        if self._gate is None or call.kind in WRITING or response.status == UNKNOWN:
+            return response  # An unknown call has not met the gate.
+        if self._gate.identities.is_unchanged(call):
             return response
         return Response(UNAVAILABLE, _CHANGED.encode())
 
