@@ -35,9 +35,10 @@ def test_a_replica_takes_only_a_level_that_it_has(level):
     ],
 )
 def test_level_4_refuses_the_additions_as_a_release_without_them_does(data, kind):
+    replica = Driven()
     refusal = kv.Unsupported(f"command {kind}", "this release cannot read it")
 
-    assert (replica := Driven()).write(data) == refusal
+    assert replica.write(data) == refusal
     with replica._during_entry(2, 0.0):
         assert kv.decode_result(replica.query(data)) == refusal
 
