@@ -196,12 +196,16 @@ class Run:
         return False
 
     def _only_registers(self, before: State) -> bool:
-        """Return whether every change since `before` has created a key without a lock."""
+        """Return whether only new or owned, visible, unlocked keys have changed since `before`."""
         state = self.state
         for key in {*before.entries, *state.entries}:
             old, new = before.entries.get(key), state.entries.get(key)
             is_forced = key in state.forced or (state.config.counted_from and key in state.causes)
-            if (is_forced or not is_same(old, new)) and (old or (new and new.lock_session)):
+            if is_same(old, new) and not is_forced:
+                continue
+            if key.startswith("\0") or any(entry and entry.lock_session for entry in (old, new)):
+                return False
+            if old and not (old.owner and new and new.owner):
                 return False
         return True
 

@@ -308,6 +308,9 @@ def _replace_config(run: Run, config: Config) -> ConfigureOk:
         is_long = config.history_changes is None or config.history_changes > 10_000
         if is_long and config.history_bytes == HISTORY_BYTES:
             config = attrs.evolve(config, history_bytes=None)
+        was_long = old.history_changes is None or old.history_changes > 10_000
+        if was_long and not is_long and (old.history_bytes, config.history_bytes) == (None, None):
+            config = attrs.evolve(config, history_bytes=HISTORY_BYTES)
     run.state.config = config
     run.acl.set_mode(config.acl)
     return ConfigureOk(old)

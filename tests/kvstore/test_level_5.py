@@ -165,6 +165,14 @@ def test_a_chosen_history_is_kept_before_and_after_the_activation(settings, size
     assert after.store.config.history_bytes == size
 
 
+@pytest.mark.parametrize(("chosen", "size"), [({}, HISTORY_BYTES), ({"history_bytes": 7}, 7)])
+def test_the_limit_returns_with_a_short_history(chosen, size):
+    replica = at_level(5, kv.Reconfigure(history_changes=20_000, **chosen))
+
+    assert replica.write(kv.Reconfigure(history_changes=10_000))
+    assert replica.store.config.history_bytes == size
+
+
 def test_a_snapshot_carries_its_level():
     source = at_level(5, kv.Reconfigure(history_bytes=None))
     replica = Driven().install(source)
@@ -307,6 +315,23 @@ def test_a_quota_on_a_prefix_limits_registrations(level, prefix, wrap):
     result = full(level, prefix).write(wrap(kv.Put("q/new", owner="s")))
 
     assert bool(result) is ((level, prefix) != (5, "q/"))
+
+
+def test_a_registration_cannot_grow_beyond_a_quota_on_its_prefix():
+    replica = full(5, "other/")
+    assert replica.write(kv.Put("web/a", owner="s"))
+    assert replica.write(kv.SetQuota("web/", 1, 100))
+
+    assert replica.write(kv.Put("web/a", b"small"))
+    assert not replica.write(kv.Put("web/a", bytes(200)))
+    assert not replica.write(kv.Txn(then=(kv.Put("web/a", b"x"), kv.Put("web/b", owner="s"))))
+
+
+def test_a_wait_queue_passes_a_quota_on_hidden_keys():
+    replica = full(5, "other/")
+    assert replica.write(kv.SetQuota("\0shoal/", 0))
+
+    assert replica.write(kv.Put("\0shoal/lock/job/1", owner="s"))
 
 
 @pytest.mark.parametrize(

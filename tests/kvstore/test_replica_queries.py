@@ -84,3 +84,9 @@ def test_only_the_idle_watches_that_compaction_has_passed_report_their_progress(
     assert [(it.watch, it.kind, it.revision) for it in replica.watches.drain(0.0)] == [
         (ids[0], "progress", 4)
     ]
+
+
+def test_an_empty_range_reveals_no_change_of_its_directory():
+    spec = kv.WatchSpec(start="secret/a", end="secret/a", from_revision=9)
+
+    assert last_change(replica_with("secret/a"), spec) == 0
