@@ -45,7 +45,10 @@ class Identities:
         """Return the credential, or None for a client that is trusted, or raise `Denial`."""
         if not secret:
             if self.needs_token():
-                raise Denial("this server needs a token: pass `token`, or set $SHOAL_TOKEN")
+                raise Denial(
+                    "this server needs a token: pass `token` to a client, or set $SHOAL_TOKEN for a"
+                    " command"
+                )
             return None
         if (credential := identify(self._replica, secret)) is not None:
             return credential

@@ -67,6 +67,8 @@ def new_token(
 
 def check_name(name: str) -> None:
     check_type(name, str, "name")
+    if name.startswith(SECRET_PREFIX) and len(name) == len(new_secret()):  # Errors quote names.
+        raise ValueError("that is a token's secret: pass its name, which `shoal token list` shows")
     if name in (SERVERS, ANONYMOUS):
         raise ValueError(f"the name {name!r} is reserved")
 
