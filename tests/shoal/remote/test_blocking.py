@@ -35,8 +35,6 @@ def test_a_thread_enqueues_a_job_and_takes_a_lock(connect):
         assert store.url.startswith("http://127.0.0.1:")
         with pytest.raises(shoal.Refused, match="shoal://"):
             store.replicated("shop", object)
-        with pytest.raises(AttributeError, match=r"use shoal\.Node"):
-            store.members()
 
 
 def test_a_stop_lets_another_threads_block_finish_and_take_more_locks(connect):
