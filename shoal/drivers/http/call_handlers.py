@@ -122,6 +122,8 @@ class CallHandlers:
         try:
             await self._gate.decide(call)
         except (Denial, RequestError) as error:
+            if call.kind == RENEW and isinstance(error, RequestError):
+                await self._availability.keep_silent()
             if call.kind != EXECUTE:
                 raise
             self._gate.commands.turn_away(call, error)
