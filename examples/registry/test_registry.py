@@ -332,6 +332,10 @@ def test_long_pauses_limit_the_traffic_but_delay_no_change():
         cluster.fast_forward(150)
         assert 2 <= sum(b"Register" in data for data in sent) <= 7, "an idle agent's rate is wrong"
 
+        changed, repeats = cluster.machine("n4"), []
+        changed.send = lambda to, data: (repeats.append(data), Agent.send(changed, to, data))
+        while not any(b"Register" in data for data in repeats):  # A long pause would begin now.
+            cluster.fast_forward(1)
         for name in SERVERS:
             cluster.restart(name)
         cluster.run(10)
