@@ -12,8 +12,8 @@ import aiohttp
 from shoal.base.net.addresses import format_address
 from shoal.base.net.certificates import read_tls
 from shoal.command.flags import read_credentials
-from shoal.drivers.http.names import Names
-from shoal.drivers.http.security import authorization
+from shoal.drivers.http.client.names import Names
+from shoal.drivers.http.wire.security import authorization
 from shoal.errors import describe_os_error
 from shoal.remote.url import Url, parse_url
 

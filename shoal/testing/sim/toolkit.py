@@ -20,7 +20,7 @@ from shoal.coordination.driver.driver_coordinator import DriverCoordinator
 from shoal.coordination.errors import OutcomeUnknown
 from shoal.drivers import RaftDriver, TcpTransport
 from shoal.drivers.http import serve_clients
-from shoal.drivers.http.access.payloads import for_store
+from shoal.drivers.http.server.access.payloads import for_store
 from shoal.remote.base import Options
 from shoal.remote.http_backend import HttpBackend
 from shoal.remote.url import Url

@@ -4,8 +4,8 @@ import msgpack
 import pytest
 
 import kvstore as kv
-from shoal.drivers.http import changes
-from shoal.drivers.http.frames import SMALL
+from shoal.drivers.http.server import changes
+from shoal.drivers.http.wire.frames import SMALL
 from shoal.drivers.raft_driver.polls import Poll
 from tests.support.http_clients import on_loop
 from tests.support.store_clients import Servers

@@ -7,7 +7,7 @@ import pytest
 
 import kvstore as kv
 from shoal.coordination.backends.backend import now_ms
-from shoal.drivers.http import job_waiters
+from shoal.drivers.http.server import job_waiters
 from tests.support.http_clients import on_loop
 from tests.support.recipes import record
 from tests.support.store_clients import Servers, until

@@ -16,7 +16,8 @@ from raft.sessions import remote
 from raft.statemachine import FailureCode
 from shoal.base.net.certificates import Pair
 from shoal.drivers import RequestError
-from shoal.drivers.http import HttpClient, pool
+from shoal.drivers.http import HttpClient
+from shoal.drivers.http.client import pool
 from tests.support.http_clients import COUNT, READ, Cluster, failure, on_loop, other_server, visits
 from tests.support.loops import on_both_loops
 from tests.support.ports import free_port

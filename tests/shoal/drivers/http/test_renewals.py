@@ -6,7 +6,7 @@ import pytest
 
 import kvstore as kv
 from raft.statemachine.overload.urgency import URGENT_SIZE_MAX
-from shoal.drivers.http.renewals import EXISTS, HURRIED, MISSING
+from shoal.drivers.http.server.renewals import EXISTS, HURRIED, MISSING
 from tests.support.http_clients import on_loop
 from tests.support.store_clients import Servers
 from tests.support.stream_peers import connected
@@ -46,7 +46,7 @@ async def test_a_crowd_shares_commands_that_are_small_enough_to_be_urgent():
 
 @on_loop
 async def test_a_hurried_renewal_has_its_own_command_and_does_not_wait_for_slow_ones(monkeypatch):
-    monkeypatch.setattr("shoal.drivers.http.renewals._INTERVAL_MAX", 60)
+    monkeypatch.setattr("shoal.drivers.http.server.renewals._INTERVAL_MAX", 60)
     async with Servers() as servers, connected(servers) as peer:
         await open_sessions(servers, "abc")
         await peer.call("renew", ("a", None, 60))

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack, contextmanager
 import pytest
 
 import kvstore as kv
-from shoal.drivers.http import changes, shared_polls
-from shoal.drivers.http.availability import Availability
-from shoal.drivers.http.served_stream import ServedStream
+from shoal.drivers.http.server import changes, shared_polls
+from shoal.drivers.http.server.availability import Availability
+from shoal.drivers.http.server.served_stream import ServedStream
 from shoal.drivers.raft_driver.internals import Internals
 from tests.support.http_clients import on_loop
 from tests.support.store_clients import Servers, until

@@ -16,10 +16,12 @@ import kvstore as kv
 from raft.sessions.lineage import Clusters
 from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver
-from shoal.drivers.http import HttpClient, availability, serve_clients, server, stream
-from shoal.drivers.http.frames import CLUSTER_HEADER
-from shoal.drivers.http.store_session import StoreSession
-from shoal.drivers.http.streams import Streams
+from shoal.drivers.http import HttpClient, serve_clients
+from shoal.drivers.http.client import stream
+from shoal.drivers.http.client.store_session import StoreSession
+from shoal.drivers.http.client.streams import Streams
+from shoal.drivers.http.server import availability, clients_port
+from shoal.drivers.http.wire.frames import CLUSTER_HEADER
 from tests.support.http_clients import (
     COUNT,
     HOST,
@@ -99,7 +101,7 @@ def test_a_client_posts_once_and_then_streams_on_the_same_connection(run, tmp_pa
 @on_loop
 async def test_large_results_that_exceed_the_sessions_memory_all_arrive(has_stream, monkeypatch):
     if not has_stream:
-        monkeypatch.setattr("shoal.drivers.http.streams.SMALL", -1)
+        monkeypatch.setattr("shoal.drivers.http.client.streams.SMALL", -1)
     async with Cluster() as cluster:
         client = await cluster.client(request_timeout=60, retry_timeout=30)
         await put(cluster.servers["a"], "image", image := bytes(300_000))
@@ -247,7 +249,7 @@ async def test_a_long_idle_stream_is_replaced(monkeypatch):
 
 @on_loop
 async def test_a_busy_client_uses_its_renewed_certificate(tmp_path, monkeypatch):
-    monkeypatch.setattr("shoal.drivers.http.streams._FILES_AGAIN", 0)
+    monkeypatch.setattr("shoal.drivers.http.client.streams._FILES_AGAIN", 0)
     async with Cluster(tmp_path) as cluster, Link(cluster.ports["a"]) as link:
         client = await streaming(cluster, [cluster.url(await link.open())])
         cluster.issue("client", days=2)
@@ -265,7 +267,7 @@ async def test_a_refused_certificate_is_named_for_a_stream(tmp_path):
 
 @on_loop
 async def test_a_stop_answers_the_calls_in_flight_and_waits_for_no_poll(monkeypatch):
-    monkeypatch.setattr(server, "_GRACE", 20)
+    monkeypatch.setattr(clients_port, "_GRACE", 20)
     async with Cluster() as cluster, store_session(cluster.urls.values()) as client:
         cluster.servers["a"].query = lambda data: asyncio.sleep(0.3, data)
         poll = asyncio.create_task(client.changes(POLL, 60))
@@ -316,7 +318,7 @@ async def restored(old):
 @on_loop
 async def test_a_client_never_returns_to_a_replaced_cluster(first, then, has_stream, monkeypatch):
     if not has_stream:
-        monkeypatch.setattr("shoal.drivers.http.streams.SMALL", -1)
+        monkeypatch.setattr("shoal.drivers.http.client.streams.SMALL", -1)
     async with Cluster() as old, restored(old.servers["a"]) as (_, port):
         client = await old.client(urls := {"one": old.urls["a"]}, request_timeout=1)
         await client.submit(COUNT)
@@ -448,7 +450,7 @@ async def test_a_handshake_that_hangs_leads_back_to_posts(is_upgraded, monkeypat
             await web.WebSocketResponse().prepare(request)
         await hang()
 
-    monkeypatch.setattr("shoal.drivers.http.streams.PAUSE_MAX", 0)
+    monkeypatch.setattr("shoal.drivers.http.client.streams.PAUSE_MAX", 0)
     async with Cluster() as cluster, other_server(proxy(cluster, on_get)) as url:
         client = await streaming(cluster, [url], retry_timeout=0.2)
         for _ in range(3):

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from shoal.base import timeouts
-from shoal.drivers.http.connections import Connections
+from shoal.drivers.http.server.connections import Connections
 from shoal.drivers.raft_driver.driver import RaftDriver
 
 #: A server that is not ready for this many seconds is not just in an election.

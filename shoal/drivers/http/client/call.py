@@ -6,7 +6,7 @@ import asyncio
 from math import inf
 from typing import Protocol
 
-from shoal.drivers.http.frames import Response
+from shoal.drivers.http.wire.frames import Response
 
 
 class Carrier(Protocol):

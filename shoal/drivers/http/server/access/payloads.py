@@ -9,9 +9,9 @@ from kvstore.acl.rules import ANONYMOUS, Level
 from kvstore.codec.codec import with_credential
 from kvstore.errors import DecodeError
 from raft.statemachine import for_extension
-from shoal.drivers.http.access.calls import Admit, ClientCall, Denial, NeedsQuorumCheck
-from shoal.drivers.http.access.identities import Identities
-from shoal.drivers.http.served_call import ServedCall
+from shoal.drivers.http.server.access.calls import Admit, ClientCall, Denial, NeedsQuorumCheck
+from shoal.drivers.http.server.access.identities import Identities
+from shoal.drivers.http.server.served_call import ServedCall
 from shoal.errors import Refused
 
 EXTENSION: Final = for_extension(b"")

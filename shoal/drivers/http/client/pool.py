@@ -42,8 +42,9 @@ from yarl import URL
 
 from shoal.base import timeouts
 from shoal.base.net.certificates import Pair
-from shoal.drivers.http.bodies import RESPONSE_MAX, read_body
-from shoal.drivers.http.frames import (
+from shoal.drivers.http.client.names import Names
+from shoal.drivers.http.wire.bodies import RESPONSE_MAX, read_body
+from shoal.drivers.http.wire.frames import (
     CALL_HEADER,
     EXECUTE,
     MESSAGE_MAX,
@@ -51,7 +52,6 @@ from shoal.drivers.http.frames import (
     UNAVAILABLE,
     WHOLE_HEADER,
 )
-from shoal.drivers.http.names import Names
 
 #: The most connections to one server.
 _CONNECTIONS_MAX: Final = 16

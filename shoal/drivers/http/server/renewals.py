@@ -19,9 +19,9 @@ from kvstore.codec.codec import decode_result, encode_command
 from kvstore.commands import SessionRenew
 from kvstore.results import RenewOk
 from raft.statemachine.overload.urgency import URGENT_SIZE_MAX
-from shoal.drivers.http.frames import OK, REFUSED
-from shoal.drivers.http.gathering import Group, run_all
-from shoal.drivers.http.served_call import StreamCall
+from shoal.drivers.http.server.gathering import Group, run_all
+from shoal.drivers.http.server.served_call import StreamCall
+from shoal.drivers.http.wire.frames import OK, REFUSED
 from shoal.drivers.raft_driver.driver import RaftDriver
 
 EXISTS, MISSING = bytes(msgpack.packb(True)), bytes(msgpack.packb(False))

@@ -16,12 +16,12 @@ from raft.sessions.batches import Batcher, Call
 from raft.sessions.lineage import Clusters
 from shoal.base import timeouts
 from shoal.base.net.certificates import Files
-from shoal.drivers.http.bodies import RESPONSE_MAX
-from shoal.drivers.http.frames import EXECUTE, QUERY
-from shoal.drivers.http.pool import Pool
-from shoal.drivers.http.queries import Queries
-from shoal.drivers.http.security import authorization, read_security
-from shoal.drivers.http.streams import Streams
+from shoal.drivers.http.client.pool import Pool
+from shoal.drivers.http.client.queries import Queries
+from shoal.drivers.http.client.streams import Streams
+from shoal.drivers.http.wire.bodies import RESPONSE_MAX
+from shoal.drivers.http.wire.frames import EXECUTE, QUERY
+from shoal.drivers.http.wire.security import authorization, read_security
 from shoal.drivers.raft_client import RaftClient
 
 

@@ -9,8 +9,8 @@ from typing import Final
 
 from aiohttp import web
 
-from shoal.drivers.http.connections import Connection
-from shoal.drivers.http.frames import EXECUTE
+from shoal.drivers.http.server.connections import Connection
+from shoal.drivers.http.wire.frames import EXECUTE
 
 #: The bytes that the bodies in one direction share.
 ROOM: Final = 64 << 20

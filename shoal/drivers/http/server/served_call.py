@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
-from shoal.drivers.http.frames import Response
+from shoal.drivers.http.wire.frames import Response
 
 if TYPE_CHECKING:
     from kvstore import Credential

@@ -21,13 +21,13 @@ from shoal.base import timeouts
 from shoal.base.net.certificates import Files, Pair
 from shoal.base.net.listeners import Acceptor
 from shoal.base.net.sockets import tcp_listeners
-from shoal.drivers.http.access.calls import Admit
-from shoal.drivers.http.availability import Availability
-from shoal.drivers.http.bodies import RESULT_MAX
-from shoal.drivers.http.connections import Connections, copy_file
-from shoal.drivers.http.frames import SMALL
-from shoal.drivers.http.routes import Routes
-from shoal.drivers.http.security import read_security
+from shoal.drivers.http.server.access.calls import Admit
+from shoal.drivers.http.server.availability import Availability
+from shoal.drivers.http.server.connections import Connections, copy_file
+from shoal.drivers.http.server.routes import Routes
+from shoal.drivers.http.wire.bodies import RESULT_MAX
+from shoal.drivers.http.wire.frames import SMALL
+from shoal.drivers.http.wire.security import read_security
 from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.internals import Internals

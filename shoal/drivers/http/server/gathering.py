@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from math import inf
 from typing import Any, TypeAlias
 
-from shoal.drivers.http.served_call import StreamCall
+from shoal.drivers.http.server.served_call import StreamCall
 
 #: Answers the calls of a group.
 Work: TypeAlias = Callable[["Group"], Coroutine[Any, Any, None]]

@@ -30,9 +30,9 @@ from kvstore.config import INTEGER_MAX
 from kvstore.errors import TooManyWatches
 from kvstore.replica import Replica
 from kvstore.replica_access import claim_refusal
-from shoal.drivers.http.access.payloads import for_store
-from shoal.drivers.http.frames import LOST, OK, REFUSED, SMALL, Response
-from shoal.drivers.http.job_waiters import JobWaiters
+from shoal.drivers.http.server.access.payloads import for_store
+from shoal.drivers.http.server.job_waiters import JobWaiters
+from shoal.drivers.http.wire.frames import LOST, OK, REFUSED, SMALL, Response
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.polls import Poll
 
