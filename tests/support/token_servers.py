@@ -5,7 +5,7 @@ import aiohttp
 import kvstore as kv
 from raft.sessions import Command, Register, encode_request
 from raft.sessions.replies import decode_reply
-from shoal.drivers.http.server.access.tokens import new_token
+from shoal.drivers.http.wire.tokens import new_token
 from tests.support.store_clients import Servers
 from tests.support.stream_peers import Peer
 

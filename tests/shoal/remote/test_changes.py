@@ -4,7 +4,8 @@ import msgpack
 import pytest
 
 import kvstore as kv
-from shoal.drivers.http.server import changes
+from shoal.drivers.http.server.changes import Polls
+from shoal.drivers.http.wire import changes
 from shoal.drivers.http.wire.frames import SMALL
 from shoal.drivers.raft_driver.polls import Poll
 from tests.support.http_clients import on_loop
@@ -20,9 +21,7 @@ async def answer(servers, request):
         parts.append(part)
 
     server, parts = servers.servers["a"], []
-    response = await changes.Polls(server, server._constructed_with()[0]).answer(
-        request, send_part, None
-    )
+    response = await Polls(server, server._constructed_with()[0]).answer(request, send_part, None)
     return response.status, [*parts, response.body]
 
 

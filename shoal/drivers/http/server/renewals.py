@@ -1,9 +1,4 @@
-"""The call `renew`, with which the sessions of many clients share a command.
-
-A request is `[session, actor, interval]`, and the answer tells whether the session exists. The
-command is submitted after the request has arrived, so the session lasts at least its TTL from the
-moment at which the client sent it. A repeat only prolongs it, so the client needs no Raft session.
-"""
+"""Answers the call `renew`, whose format `wire.renewals` states."""
 
 from __future__ import annotations
 
@@ -22,15 +17,11 @@ from raft.statemachine.overload.urgency import URGENT_SIZE_MAX
 from shoal.drivers.http.server.gathering import Group, run_all
 from shoal.drivers.http.server.served_call import StreamCall
 from shoal.drivers.http.wire.frames import OK, REFUSED
+from shoal.drivers.http.wire.renewals import EXISTS, HURRIED, MISSING
 from shoal.drivers.raft_driver.driver import RaftDriver
-
-EXISTS, MISSING = bytes(msgpack.packb(True)), bytes(msgpack.packb(False))
 
 #: The most seconds between two commands of one server.
 _INTERVAL_MAX: Final = 0.5
-#: A renewal that may wait no longer than this has its own command. That recurs exactly, and so can
-#: use the part of the urgent window that the shared commands of a crowd cannot fill.
-HURRIED: Final = 0.1
 #: More than the bytes that a command adds to its actor, and to each ID.
 _OVERHEAD, _ID_OVERHEAD = 32, 3
 
@@ -39,11 +30,6 @@ class _Request(NamedTuple):
     interval: float
     session: str
     actor: str | None
-
-
-def encode_request(session: str, actor: str | None, interval: float) -> bytes:
-    """The renewal may wait for others for `interval` seconds."""
-    return bytes(msgpack.packb((session, actor, interval)))
 
 
 def read_request(data: bytes) -> tuple[_Request, float]:

@@ -14,9 +14,9 @@ from kvstore.change import Event
 from kvstore.codec.events import write_event
 from kvstore.errors import TooManyWatches
 from kvstore.replica_queries import RESTORE_DISTANCE
-from shoal.drivers.http.server.changes import encode_request, read_poll
 from shoal.drivers.http.server.gathering import Group, Work
 from shoal.drivers.http.server.served_call import Handler, StreamCall
+from shoal.drivers.http.wire.changes import encode_request, read_poll
 from shoal.drivers.http.wire.frames import OK, SMALL
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.polls import Poll

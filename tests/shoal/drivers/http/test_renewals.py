@@ -6,7 +6,7 @@ import pytest
 
 import kvstore as kv
 from raft.statemachine.overload.urgency import URGENT_SIZE_MAX
-from shoal.drivers.http.server.renewals import EXISTS, HURRIED, MISSING
+from shoal.drivers.http.wire.renewals import EXISTS, HURRIED, MISSING
 from tests.support.http_clients import on_loop
 from tests.support.store_clients import Servers
 from tests.support.stream_peers import connected

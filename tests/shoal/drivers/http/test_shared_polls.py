@@ -7,9 +7,10 @@ from contextlib import AsyncExitStack, contextmanager
 import pytest
 
 import kvstore as kv
-from shoal.drivers.http.server import changes, shared_polls
+from shoal.drivers.http.server import shared_polls
 from shoal.drivers.http.server.availability import Availability
 from shoal.drivers.http.server.served_stream import ServedStream
+from shoal.drivers.http.wire import changes
 from shoal.drivers.raft_driver.internals import Internals
 from tests.support.http_clients import on_loop
 from tests.support.store_clients import Servers, until

@@ -13,5 +13,5 @@ readers out of the log, and a quorum check precedes each of their refusals.
 | `commands` | does that for the requests of Raft sessions |
 | `session_ids` | gives each token its own IDs for those sessions |
 | `quorum_checks` | brings the replica up to date |
-| `tokens` | creates and lists tokens |
+| `tokens` | adds and lists tokens |
 """

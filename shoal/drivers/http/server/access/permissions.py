@@ -9,12 +9,13 @@ from kvstore.acl.rules import Level
 from kvstore.refusals import Refusal
 from kvstore.replica import Replica
 from kvstore.replica_access import claim_refusal, may_write, read_refusal
-from shoal.drivers.http.server import changes, confirmations, renewals
+from shoal.drivers.http.server import confirmations, renewals
 from shoal.drivers.http.server.access.calls import Denial, NeedsQuorumCheck
 from shoal.drivers.http.server.access.commands import Commands
 from shoal.drivers.http.server.access.identities import Identities
 from shoal.drivers.http.server.access.payloads import Payloads, check_actor, for_store
 from shoal.drivers.http.server.served_call import ServedCall
+from shoal.drivers.http.wire import changes
 from shoal.drivers.http.wire.frames import (
     CHANGES,
     CONFIRM,

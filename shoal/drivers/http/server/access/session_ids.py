@@ -15,7 +15,8 @@ from kvstore import Credential, Token, hash_secret
 from kvstore.replica import Replica
 from raft.statemachine import FailureCode
 from shoal.drivers.http.server.access.identities import Identities
-from shoal.drivers.http.server.access.tokens import SERVERS, add_token, new_secret
+from shoal.drivers.http.server.access.tokens import add_token
+from shoal.drivers.http.wire.tokens import SERVERS, new_secret
 from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_driver.driver import RaftDriver
 
