@@ -18,7 +18,7 @@ from shoal.base.net.addresses import format_address
 from tests.interop.agents import until
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD, Etcd
-from tests.runtime.remote import conformance
+from tests.shoal.coordination import conformance
 from tests.support.ports import free_address
 
 pytestmark = pytest.mark.interop

@@ -14,7 +14,7 @@ from shoal.coordination.backends.backend import now_ms
 from shoal.runtime.node.wire.messages import RequestKind
 from shoal.runtime.node.wire.results import read_result
 from shoal.runtime.node.wire.watch_messages import encode_wait
-from tests.runtime.remote.conformance import finish_next
+from tests.shoal.coordination.conformance import finish_next
 from tests.support.recipes import record, simulated, started
 
 pytestmark = pytest.mark.slow

@@ -10,8 +10,8 @@ import shoal
 from kvstore import Compact, SetToken, Token, parse_rules
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
-from tests.runtime.remote.conformance import SCENARIOS
 from tests.runtime.testing.support import simulate, story
+from tests.shoal.coordination.conformance import SCENARIOS
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

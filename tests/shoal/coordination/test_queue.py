@@ -22,7 +22,7 @@ from shoal.coordination.backends.backend import Backend
 from shoal.coordination.queues import jobs
 from shoal.coordination.queues.keys import QueueKeys, Slot
 from shoal.coordination.queues.retry import backoff
-from tests.runtime.remote.conformance import fail_next, finish_next, has_job
+from tests.shoal.coordination.conformance import fail_next, finish_next, has_job
 from tests.support.recipes import client, record, simulated, started
 
 pytestmark = pytest.mark.slow

@@ -15,8 +15,8 @@ import shoal
 import shoal.sync
 from shoal.coordination.holds import worker
 from shoal.coordination.queues import queue_worker
-from tests.runtime.remote.conformance import finish_next
 from tests.runtime.testing.support import simulate
+from tests.shoal.coordination.conformance import finish_next
 from tests.support.recipes import client, simulated, started
 from tests.support.serve import ENVIRONMENT
 from tests.support.waiting import until
