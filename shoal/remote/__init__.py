@@ -8,5 +8,4 @@
 | https_factory.py, http_backend.py | the backend for the toolkit's servers |
 | write_order.py | its cancelled writes |
 | thread_renewed_sessions.py | its renewals while the loop is blocked |
-| inline.py | runs a blocking request directly on the calling thread |
 """

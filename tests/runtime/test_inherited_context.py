@@ -12,11 +12,11 @@ import pytest
 
 import shoal
 from raft.statemachine.replicated.control import VERSION_MAX
-from shoal.remote.inline import is_inline, run_inline
 from shoal.runtime.node.objects import messages
 from shoal.runtime.node.objects.definition import ServerDefinition
 from shoal.runtime.node.objects.instance import Entry, Instance
 from shoal.runtime.node.objects.workers import Workers
+from shoal.runtime.remote.inline import is_inline, run_inline
 from tests.support.inheritance import let_threads_inherit
 
 

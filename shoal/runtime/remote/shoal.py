@@ -37,6 +37,7 @@ from shoal.runtime.node.wire.messages import RequestKind
 from shoal.runtime.node.wire.responses import Done
 from shoal.runtime.node.wire.skip import encode_skip
 from shoal.runtime.node.wire.status import STATUS_REQUEST, decode_absent, decode_status, has_servers
+from shoal.runtime.remote.background_store import BackgroundStore
 from shoal.runtime.remote.gateways import Gateways
 
 #: The maximum time in seconds to retry a cluster member that does not respond.
@@ -79,7 +80,7 @@ class Listing(NamedTuple):
     members: list[Address]
 
 
-class ShoalServers(ShoalBackend, RemoteStore):
+class ShoalServers(ShoalBackend, BackgroundStore):
     """A client of a Shoal cluster's key-value store; see `shoal.connect` for the arguments."""
 
     def __init__(

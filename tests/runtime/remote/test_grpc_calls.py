@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from shoal.remote.inline import run_inline
 from shoal.runtime.remote.etcd.grpc_channel import GrpcChannel
 from shoal.runtime.remote.etcd.transport import RpcError
+from shoal.runtime.remote.inline import run_inline
 from tests.support.ports import free_address
 
 pytestmark = pytest.mark.slow

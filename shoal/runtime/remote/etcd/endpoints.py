@@ -25,11 +25,11 @@ from memberlist.node import Address
 from shoal.base.net.addresses import format_address
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.errors import Refused
-from shoal.remote.base import RemoteStore
-from shoal.remote.inline import is_inline, move_to_loop
 from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.background_store import BackgroundStore
 from shoal.runtime.remote.etcd.dialer import Dialer
 from shoal.runtime.remote.etcd.transport import Channel, Metadata, RpcError
+from shoal.runtime.remote.inline import is_inline, move_to_loop
 
 LOGGER = logging.getLogger("shoal.remote")
 
@@ -179,7 +179,7 @@ class Endpoints:
 
     def __init__(
         self,
-        store: RemoteStore,
+        store: BackgroundStore,
         addresses: tuple[Address, ...],
         dialer: Dialer,
         timeout: float,

@@ -20,8 +20,8 @@ from memberlist.node import Address
 from shoal.base.engine.mailbox import resolve
 from shoal.base.net.addresses import format_address
 from shoal.errors import Refused
-from shoal.remote.inline import is_inline
 from shoal.runtime.remote.etcd.transport import Metadata, RpcError, Stream
+from shoal.runtime.remote.inline import is_inline
 
 #: The maximum response size in bytes. The limit is high because one watch response may contain up
 #: to 1,000 revisions. Range reads are paginated, so their responses stay small.

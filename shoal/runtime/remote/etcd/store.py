@@ -33,9 +33,10 @@ from shoal.coordination.backends.backend import DeletionLog, Position, expect
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.coordination.holds.claim import SHORT_LINE
 from shoal.errors import Unreachable
-from shoal.remote.base import CLOSED, RemoteStore
+from shoal.remote.base import CLOSED
 from shoal.remote.url import Url
 from shoal.runtime.etcd_api import pb
+from shoal.runtime.remote.background_store import BackgroundStore
 from shoal.runtime.remote.etcd import endpoints, requests, results
 from shoal.runtime.remote.etcd.deletions import EtcdDeletionLog
 from shoal.runtime.remote.etcd.dialer import Dialer
@@ -79,7 +80,7 @@ _MARK: Final = "72656769"
 _CONTENDER_MARK: Final = "686f6c64"
 
 
-class EtcdStore(RemoteStore):
+class EtcdStore(BackgroundStore):
     """A client of an etcd cluster; see `connect` for the arguments.
 
     Each store session is implemented as an etcd lease.

@@ -23,9 +23,9 @@ from shoal.base import timeouts
 from shoal.coordination.backends.backend import Position, expect, now_ms
 from shoal.coordination.errors import StoreRefused, WatchLost
 from shoal.errors import Unreachable
-from shoal.remote.base import RemoteStore
-from shoal.remote.inline import is_inline, move_to_loop
 from shoal.remote.postgresql_url import Login, PostgresqlUrl
+from shoal.runtime.remote.background_store import BackgroundStore
+from shoal.runtime.remote.inline import is_inline, move_to_loop
 from shoal.runtime.remote.postgresql import requests, results, schema
 from shoal.runtime.remote.postgresql.connection import read_options
 from shoal.runtime.remote.postgresql.link import Failure
@@ -48,7 +48,7 @@ def _accepted(op: requests.Op | Refusal) -> requests.Op:
     return op
 
 
-class PostgresqlBackend(RemoteStore):
+class PostgresqlBackend(BackgroundStore):
     """A client of one schema."""
 
     runs_inline = hasattr(select, "poll")  # on Windows, no event loop of the caller's will do

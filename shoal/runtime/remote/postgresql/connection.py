@@ -23,8 +23,8 @@ from psycopg.conninfo import conninfo_to_dict
 
 from shoal.base.engine.mailbox import resolve
 from shoal.errors import Refused
-from shoal.remote.inline import is_inline
 from shoal.remote.postgresql_url import Login, PostgresqlUrl
+from shoal.runtime.remote.inline import is_inline
 from shoal.runtime.remote.postgresql.link import Failure, Unfinished
 
 #: The default of libpq's `connect_timeout`, in seconds for each host.
@@ -82,7 +82,7 @@ def read_options(url: PostgresqlUrl, login: Login) -> dict[str, Any]:
 
 
 class Connection:
-    """A `Link` that runs on any event loop or inline (see `shoal.remote.inline`).
+    """A `Link` that runs on any event loop or inline (see `shoal.runtime.remote.inline`).
 
     Tasks of one event loop may share it; their statements run one at a time.
 

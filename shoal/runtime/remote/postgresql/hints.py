@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from shoal.base.engine.mailbox import resolve
 from shoal.errors import ShoalError
-from shoal.remote.base import RemoteStore
+from shoal.runtime.remote.background_store import BackgroundStore
 from shoal.runtime.remote.postgresql.sender import Sender
 
 #: Maximum seconds between polls while notifications arrive. A hint can ask for an earlier poll.
@@ -35,7 +35,7 @@ _DIGITS: Final = 200
 class Hints:
     """The waiting watches of one client. Use it on the background I/O thread."""
 
-    def __init__(self, backend: RemoteStore, sender: Sender[Any]) -> None:
+    def __init__(self, backend: BackgroundStore, sender: Sender[Any]) -> None:
         self._backend, self._sender = backend, sender
         self._watches: dict[asyncio.Future[None], tuple[str, str]] = {}
         self._revision = 0  # the hints up to this revision have been delivered

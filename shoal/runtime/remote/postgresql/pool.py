@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from shoal.base import timeouts
 from shoal.errors import Refused
-from shoal.remote.base import RemoteStore
+from shoal.runtime.remote.background_store import BackgroundStore
 from shoal.runtime.remote.postgresql import schema, setup
 from shoal.runtime.remote.postgresql.connection import SETUP_TIME, Connection, check_login
 from shoal.runtime.remote.postgresql.hints import Hints
@@ -45,7 +45,7 @@ class Pool:
     """
 
     def __init__(
-        self, backend: RemoteStore, options: dict[str, Any], name: str, timeout: float
+        self, backend: BackgroundStore, options: dict[str, Any], name: str, timeout: float
     ) -> None:
         self._backend, self._options, self._name = backend, options, name
         self.direct: _Sender = Sender(backend, self._connect, name, timeout)

@@ -19,8 +19,9 @@ from shoal.base.engine.mailbox import resolve
 from shoal.coordination.backends.lease import boot_time
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
 from shoal.errors import NotRunning, Refused
-from shoal.remote.base import CLOSED, RemoteStore
-from shoal.remote.inline import move_to_loop
+from shoal.remote.base import CLOSED
+from shoal.runtime.remote.background_store import BackgroundStore
+from shoal.runtime.remote.inline import move_to_loop
 from shoal.runtime.remote.postgresql.link import Failure, Link, Unfinished
 from shoal.runtime.remote.postgresql.requests import Op
 
@@ -74,7 +75,7 @@ class Sender(Generic[_L]):
 
     def __init__(
         self,
-        backend: RemoteStore,
+        backend: BackgroundStore,
         connect: Callable[[], Awaitable[_L]],
         schema: str,
         timeout: float,
