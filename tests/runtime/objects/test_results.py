@@ -91,7 +91,7 @@ def test_an_untyped_result_arrives_unchanged_or_raises():
 
 
 def test_a_refused_result_counts_in_the_digest_like_its_converted_form():
-    """Servers of 2.0 return that form, and must not seem to have diverged."""
+    """A server that returns that form must not seem to have diverged."""
     instance = SimpleNamespace(_value=Till())
     sell = Definition(Till).methods["sell"]
     response, summary = Instance._call(instance, sell, {"kind": "Decimal"}, 1, 1000)
