@@ -301,9 +301,11 @@ def test_a_job_is_freed_without_a_garbage_collection(fails, request):
             if fails:
                 raise KeyError
         del job
-        with shoal.sync.timeout(60):
+        with suppress(TimeoutError), shoal.sync.timeout(60):
             while claim() is not None:
                 queue.size()
+
+        assert claim() is None
 
 
 def test_a_full_queue_can_drain():

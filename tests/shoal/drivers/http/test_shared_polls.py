@@ -205,6 +205,8 @@ async def test_the_last_poll_to_leave_ends_the_watch():
         async with connected(servers) as peer:
             await peer.begin("changes", [poll(0)] * 3)
             await peer.send((1, "", b""))
-            await until(lambda: (clients.polls, watches(servers)) == (2, 1))
+            await until(lambda: clients.polls == 2 and watches(servers))
+            await servers.servers["a"].read(id)
+            assert (clients.polls, watches(servers)) == (2, 1)
 
         await until(lambda: (clients.polls, watches(servers)) == (0, 0))

@@ -513,7 +513,9 @@ async def test_the_streams_of_servers_that_are_no_longer_listed_end():
         await client.query(READ)
         urls["one"] = cluster.urls["c"]
         await client.submit(COUNT)
-        await until(lambda: [streams(cluster, each) for each in "abc"] == [0, 0, 1], timeout=5)
+        await until(lambda: streams(cluster, "c") and not streams(cluster, "b"), timeout=5)
+
+        assert [streams(cluster, each) for each in "abc"] == [0, 0, 1]
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="needs eager tasks")
