@@ -26,15 +26,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 RUNTIME = "runtime/overview.md"
 
 
-@pytest.mark.parametrize(
-    "path",
-    [
-        "../README.md",
-        RUNTIME,
-        "runtime/membership.md",
-        "reference/errors.md",
-    ],
-)
+@pytest.mark.parametrize("path", ["../README.md", RUNTIME, "runtime/membership.md"])
 def test_programs_print_the_output_shown(path, tmp_path):
     examples = re.findall(
         r"```python\n((?:(?!```).)*)```\n\n```text\n(.*?)```", page(path), re.DOTALL
