@@ -25,6 +25,10 @@ class Failed(Exception):
     """A server gave no usable response. The message is the reason."""
 
 
+class Denied(Failed):
+    """A server has refused the token, or the lack of one."""
+
+
 class Servers:
     """The servers that the flags of `add_cluster` name.
 
@@ -64,7 +68,8 @@ class Servers:
                 session.get(f"{self._scheme}://{address}{path}", allow_redirects=False) as response,
             ):
                 if response.status != HTTPStatus.OK:
-                    raise Failed(await _refusal(response))
+                    kind = Denied if response.status == HTTPStatus.FORBIDDEN else Failed
+                    raise kind(await _refusal(response))
                 yield response
         except TimeoutError:
             raise Failed(f"no answer within {self.timeout:g} s") from None
