@@ -46,7 +46,8 @@ def test_each_command_has_the_rights_of_its_token(command, monkeypatch, tmp_path
     assert "`acl` write" in command("token", "list", code=1)
 
     monkeypatch.setenv("SHOAL_TOKEN", admin)
-    assert billing not in command("token", "revoke", billing, code=2)
+    for slip in [billing], [f"{billing}\r"], [billing[:-1]], ["billing", billing]:
+        assert billing[:-1] not in command("token", "revoke", *slip, code=2)
     assert command("token", "revoke", "billing") == ""
     assert "no token 'billing'" in command("token", "revoke", "billing", code=1)
 
