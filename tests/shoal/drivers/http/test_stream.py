@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import os
 import sys
+import time
 from contextlib import AsyncExitStack, asynccontextmanager
 from unittest.mock import AsyncMock, patch
 
@@ -459,6 +460,31 @@ async def test_a_handshake_that_hangs_leads_back_to_posts(is_upgraded, monkeypat
             assert "ConnectTimeout: no response while connecting" in str(
                 await failure(other.query(READ))
             )
+
+
+@on_loop
+async def test_a_busy_loop_keeps_a_connection_whose_handshake_it_has_delayed(monkeypatch):
+    async def on_get(request):
+        await (socket := web.WebSocketResponse()).prepare(request)
+        await socket.send_bytes(GREETING)
+        first.put_nowait((await socket.receive()).type)
+        return socket
+
+    async def compute():
+        while True:
+            time.sleep(0.02)  # noqa: ASYNC251
+            await asyncio.sleep(0)
+
+    first = asyncio.Queue()
+    monkeypatch.setattr("shoal.drivers.http.client.streams.PAUSE_MAX", 0)
+    async with other_server(on_get) as url, store_session([url], retry_timeout=0.05) as client:
+        tasks = [asyncio.create_task(it) for it in (compute(), client.query(READ))]
+        try:
+            assert await asyncio.wait_for(first.get(), 5) == aiohttp.WSMsgType.BINARY
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
 
 
 @pytest.mark.parametrize(
