@@ -90,10 +90,17 @@ async def test_a_backup_is_withheld_if_its_token_is_revoked_meanwhile(monkeypatc
         assert (await servers.get("/backup", "admin"))[0] == 403
 
 
+@pytest.mark.parametrize(
+    "guard",
+    [
+        kv.Configure(kv.Config(feature_level=4, acl=kv.AclMode.DENY)),
+        kv.SetToken(kv.Token("root", secret=secret("a"), management=True)),
+    ],
+)
 @on_loop
-async def test_a_guarded_store_at_level_4_sends_no_backup():
+async def test_a_guarded_store_at_level_4_sends_no_backup(guard):
     async with Teams(make=lambda: kv.Replica(feature_level=4)) as servers:
-        assert await servers.submit(kv.Configure(kv.Config(feature_level=4, acl=kv.AclMode.DENY)))
+        assert await servers.submit(guard)
         await with_routes(servers)
 
         assert (await servers.get("/backup", None))[0] == 403
