@@ -94,7 +94,7 @@ class Meter:
 
     async def repeat(self, request, operations=1):
         """Count a sequential caller's requests, after as many that are not counted."""
-        rounds = max(2, REQUESTS // operations)
+        rounds = max(10, REQUESTS // operations)
         for _ in range(rounds):
             await request()
         with self.counting(rounds * operations):
