@@ -1,7 +1,8 @@
 """The rates of one remote client with mutual TLS, at the servers of `tls_cluster`.
 
 The callers share the client. A rate is the mean of three clients, one for each server. The stored
-values are checked in the end.
+values are checked in the end. Each contender for the lock is a client of its own, and releases the
+lock at once. `HttpClient` has no locks. The token may write one prefix.
 """
 
 import json
@@ -13,6 +14,7 @@ from tests.benchmarks.tls_cluster import Cluster
 SYSTEMS = {
     "Shoal": "`HttpClient`",
     "connect": "`connect`",
+    "token": "`connect` with a token",
     "blocking": "blocking `connect`",
     "etcd": "etcd",
 }
@@ -20,9 +22,11 @@ SYSTEMS = {
 RATES = {
     "commands, 1 caller": ("count", 1, 0),
     "commands, 256 callers": ("count", 256, 0),
+    "puts, 1 caller": ("put", 1, 100),
     "queries, 1 caller": ("get", 1, 100),
     "queries, 256 callers": ("get", 256, 100),
     "writes of 100 kB, 16 callers": ("put", 16, 100_000),
+    "hand-overs of a lock, 4 clients": ("lock", 4, 0),
 }
 
 
@@ -31,6 +35,9 @@ def rates(system, seconds):
         cluster.start()
         cluster.wait_until_ready()
         for work in RATES.values():
+            if (system, work[0]) == ("Shoal", "lock"):
+                yield ""
+                continue
             clients = cluster.clients("rate", *work, seconds)
             yield rounded(json.loads(clients.stdout.readline()))
             assert clients.wait() == 0

@@ -69,7 +69,6 @@ class IdleEtcd(Etcd):
     def __init__(self, urls, stack):
         super().__init__(urls, stack)
         self.errors = self.error, CommandFailed, asyncio.InvalidStateError
-        self.methods["LeaseGrant"] = self.channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
 
     async def directory(self, name):
         request = self.pb.RangeRequest(key=name + b"/", range_end=name + b"0")
@@ -80,8 +79,7 @@ class IdleEtcd(Etcd):
 
     async def follow(self, name, ttl, stale_after, on_value):
         pb = self.pb
-        granted = await self.call("LeaseGrant", pb.LeaseGrantRequest(TTL=ttl))
-        lease, self.renewed_at = pb.LeaseGrantResponse.FromString(granted).ID, time.monotonic()
+        lease, self.renewed_at = await self.grant(ttl), time.monotonic()
         key = f"members/{name}".encode()
         await self.call("Put", pb.PutRequest(key=key, value=b"here", lease=lease))
         found = await self.directory(b"settings")

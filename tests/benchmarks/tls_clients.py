@@ -16,7 +16,9 @@ import sys
 import time
 from asyncio import sslproto
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from statistics import fmean
 
@@ -29,6 +31,7 @@ from shoal.drivers.http import HttpClient
 #: Seconds between two writes of a client in a crowd.
 EVERY = 5
 FILES = "server.crt", "client.crt", "client.key"
+SECRET = Path("token")
 
 
 class Shoal:
@@ -86,6 +89,28 @@ class Connect:
         entry = await self.call("get", key)
         return entry and entry.value
 
+    def lock(self, name):
+        return self.store.lock(name)
+
+
+class WithToken(Connect):
+    """The same, under access control."""
+
+    def open(self, url, stack):
+        store = shoal.connect(url, tls=FILES, token=token(url))
+        stack.push_async_callback(store.stop)
+        return store
+
+
+def token(url):
+    """Return a token that may write only the keys of `rate`. The first call creates it."""
+    if not SECRET.exists():
+        with shoal.sync.connect(url, tls=FILES) as store:
+            admin = store.create_token("admin", admin=True, first=True)
+        with shoal.sync.connect(url, tls=FILES, token=admin) as store:
+            SECRET.write_text(store.create_token("rates", write="rate/"))
+    return SECRET.read_text()
+
 
 class Blocking(Connect):
     """A client of `shoal.sync.connect`. `rate` gives each caller a thread."""
@@ -95,6 +120,20 @@ class Blocking(Connect):
 
     async def call(self, name, *arguments):
         return getattr(self.store, name)(*arguments)
+
+    @asynccontextmanager
+    async def lock(self, name):
+        with self.store.lock(name):
+            yield
+
+
+METHODS = (
+    "etcdserverpb.KV/Put",
+    "etcdserverpb.KV/Range",
+    "etcdserverpb.Lease/LeaseGrant",
+    "v3lockpb.Lock/Lock",
+    "v3lockpb.Lock/Unlock",
+)
 
 
 class Etcd:
@@ -118,8 +157,9 @@ class Etcd:
         ]
         self.channel = grpc.aio.secure_channel(f"ipv4:{','.join(addresses)}", secrets, options)
         self.methods = {
-            name: self.channel.unary_unary(f"/etcdserverpb.KV/{name}") for name in ("Put", "Range")
+            path.split("/")[1]: self.channel.unary_unary(f"/{path}") for path in METHODS
         }
+        self.lease = None
         stack.push_async_exit(self.channel)
 
     async def call(self, name, request):
@@ -144,6 +184,19 @@ class Etcd:
 
     async def get(self, key):
         return (await self.entries(key))[0].value
+
+    async def grant(self, ttl):
+        data = await self.call("LeaseGrant", self.pb.LeaseGrantRequest(TTL=ttl))
+        return self.pb.LeaseGrantResponse.FromString(data).ID
+
+    @asynccontextmanager
+    async def lock(self, name):
+        self.lease = self.lease or await self.grant(60)
+        data = await self.call("Lock", self.pb.LockRequest(name=name.encode(), lease=self.lease))
+        yield
+        await self.call(
+            "Unlock", self.pb.UnlockRequest(key=self.pb.LockResponse.FromString(data).key)
+        )
 
 
 def act_as_separate_hosts():
@@ -192,7 +245,37 @@ async def crowd(connect, size):
     print(json.dumps(sum(await asyncio.gather(*map(is_wrong, range(size))))), flush=True)
 
 
-async def rate(client, work, callers, size, seconds):
+async def together(client, callers):
+    """Return the results of the coroutines, which get a thread each if the client blocks."""
+    if not isinstance(client, Blocking):
+        return await asyncio.gather(*callers)
+    with ThreadPoolExecutor(len(callers)) as threads:
+        return list(threads.map(asyncio.run, callers))
+
+
+async def hand_overs(connect, contenders, seconds):
+    """Return how often a lock passes to another client in a second."""
+
+    async def contend(client, end):
+        while time.monotonic() < end:
+            async with client.lock(name):
+                holders.append(client)
+                await asyncio.sleep(0)
+                assert holders[-1] is client, "the lock has two holders"
+
+    name, clients = f"rate/lock/{time.time_ns()}", [connect() for _ in range(contenders)]
+    for client in clients:
+        await client.put("rate/started", b"")
+    for duration in 0.3, seconds:
+        began, holders = time.monotonic(), []
+        await together(clients[0], [contend(each, began + duration) for each in clients])
+    return sum(old is not new for old, new in pairwise(holders)) / (time.monotonic() - began)
+
+
+async def rate(connect, work, callers, size, seconds):
+    if work == "lock":
+        return await hand_overs(connect, callers, seconds)
+
     async def repeat(key, end):
         done = 0
         while time.monotonic() < end:
@@ -207,17 +290,12 @@ async def rate(client, work, callers, size, seconds):
 
     async def run(keys, seconds):
         began = time.monotonic()
-        callers = [repeat(key, began + seconds) for key in keys]
-        if isinstance(client, Blocking):
-            with ThreadPoolExecutor(len(keys)) as threads:
-                counts = list(threads.map(asyncio.run, callers))
-        else:
-            counts = await asyncio.gather(*callers)
+        counts = await together(client, [repeat(key, began + seconds) for key in keys])
         return counts, time.monotonic() - began
 
-    value = random.randbytes(size)
-    keys = [f"{work}/{callers}/{size}/{time.time_ns()}/{n}" for n in range(callers)]
-    await client.put("started", b"")
+    client, value = connect(), random.randbytes(size)
+    keys = [f"rate/{work}/{callers}/{size}/{time.time_ns()}/{n}" for n in range(callers)]
+    await client.put("rate/started", b"")
     if work == "get":
         await asyncio.gather(*(client.put(key, value) for key in keys))
     warming, _ = await run(keys, 0.3)
@@ -233,6 +311,7 @@ async def rate(client, work, callers, size, seconds):
 SYSTEMS = {
     "Shoal": Shoal,
     "connect": Connect,
+    "token": WithToken,
     "blocking": Blocking,
     "etcd": Etcd,
 }
@@ -247,7 +326,7 @@ async def main(system, urls, mode, *arguments):
             await crowd(lambda: kind(urls, stack), int(arguments[0]))
         else:
             work, *numbers = arguments
-            clients = [kind({name: url}, stack) for name, url in urls.items()]
+            clients = [partial(kind, {name: url}, stack) for name, url in urls.items()]
             print(
                 fmean([await rate(each, work, *map(json.loads, numbers)) for each in clients]),
                 flush=True,
