@@ -228,7 +228,8 @@ def test_a_program_that_applies_a_malformed_command_gets_an_exception(
     command: Command, age: Milliseconds | None
 ) -> None:
     store = seed()
-    made(Configure(Config(history_age=age)), store=store, now=10_000)
+    level = 5 if type(command) is SetToken else 1  # A lower level does not support its `ttl`.
+    made(Configure(Config(history_age=age, feature_level=level)), store=store, now=10_000)
     with store.view() as view:
         before = view.header, list(view.batches())
 
