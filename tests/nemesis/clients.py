@@ -18,7 +18,8 @@ from tests.nemesis.stores import Nothing, Store, Unsure, WatchLost
 #: Each client adds keys of its own here.
 ADDED = "added/"
 
-LOCK = "lock"
+#: A client takes the first lock itself, and asks a server to take the second.
+LOCK, SERVERS_LOCK = "lock", "servers-lock"
 
 #: Seconds that a lock outlives its holder, and those that a client keeps it.
 TTL, HOLDING = 2.0, 0.5
@@ -141,11 +142,11 @@ class Clients:
             await self._pause()
 
     async def _fence(self, fence: Callable[[str], Awaitable[int]]) -> None:
-        """Record the tokens with which the servers themselves hold the lock."""
+        """Record the tokens with which the servers themselves hold their lock."""
         while True:
             asked = time.monotonic()
             with suppress(Unsure):
-                self._notes.note("token", fencing=await fence(LOCK), asked=asked)
+                self._notes.note("token", fencing=await fence(SERVERS_LOCK), asked=asked)
             await asyncio.sleep(self._rng.uniform(0, 4 * HOLDING))
 
     async def _watch(self) -> None:

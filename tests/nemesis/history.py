@@ -79,7 +79,7 @@ class History:
         unsure: Additions whose outcome is unknown.
         repeated: Additions that were refused, because an earlier attempt had been applied.
         final: The final contents of the list.
-        held: The lock's holders and their intervals.
+        held: The locks' holders and their intervals.
         watches: The changes that each watch delivered.
         lost_watches: The clients that were notified that they had missed changes.
         writes: The start and response times of each acknowledged write.

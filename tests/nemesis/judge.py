@@ -17,7 +17,7 @@ from kvstore.testing import (
 )
 from tests.nemesis.history import REGISTERS, Change, Held, History, Note
 
-#: Begins the name of a holder that is a server, which took the lock for a client.
+#: Begins the name of a holder that is a server, which took the servers' lock for a client.
 SERVER_OF = "the server of "
 
 
@@ -151,8 +151,15 @@ def _elements(history: History) -> Iterator[str]:
 
 
 def _locks(history: History) -> Iterator[str]:
+    for is_server in False, True:
+        yield from _lock(
+            [it for it in history.held if it.client.startswith(SERVER_OF) == is_server]
+        )
+
+
+def _lock(holders: Sequence[Held]) -> Iterator[str]:
     last = None  # of the holders with lower tokens, the one that ended last
-    for one, other in pairwise(sorted(history.held, key=lambda held: held.fencing)):
+    for one, other in pairwise(sorted(holders, key=lambda held: held.fencing)):
         last = one if last is None or one.end > last.end else last
         if one.fencing == other.fencing:
             yield f"one fencing number for two: {one} {other}"

@@ -108,7 +108,7 @@ class ServiceStore:
                 await self.submit(kv.SessionClose(opened.session.id))
 
     async def fence(self, name: str) -> int:
-        """Have a server take the lock of `lock` through the recipes, and return its token."""
+        """Have a server take a lock through the recipes, and return its token."""
         with suppress(aiohttp.ClientError, OSError):
             url = f"{next(self._urls)}/append/{name}"
             async with self._http.post(url, timeout=aiohttp.ClientTimeout(total=12)) as response:
