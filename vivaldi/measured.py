@@ -13,7 +13,6 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Iterator, Sequence
-from itertools import product
 from math import isfinite, nan
 from typing import Final, TypeAlias
 
@@ -137,16 +136,22 @@ def _read_marked(lines: Sequence[tuple[int, str]]) -> tuple[list[_Row], tuple[st
     faults: list[ValueError] = []
     # Where commas separate the cells, a number with a decimal comma needs quotes.
     has_quotes = any(_QUOTED_COMMA.search(line) for _, line in lines)
-    for separator, decimal in product(_separators(lines), ".,"):
-        if separator == decimal and not has_quotes:
-            continue
+    for separator in _separators(lines):
         try:
-            rows, labels = _square(_split(lines, separator), decimal)
+            table = _split(lines, separator)
         except ValueError as fault:
             faults.append(fault)
             continue
-        if not any(rows == others for others, _ in found):
-            found.append((rows, labels))
+        for decimal in ".,":
+            if separator == decimal and not has_quotes:
+                continue
+            try:
+                rows, labels = _square(table, decimal)
+            except ValueError as fault:
+                faults.append(fault)
+                continue
+            if not any(rows == others for others, _ in found):
+                found.append((rows, labels))
     if not found:
         raise faults[0]
     if len(found) > 1:
