@@ -30,6 +30,7 @@ RELEASES = {
     "1.7.1": "b721c86a",
     "2.0.0": "0a82f52c",
     "3.0.0": "b6ce5fdf",
+    "4.0.0": "d43374cd",
 }
 LAST = list(RELEASES)[-1]
 
