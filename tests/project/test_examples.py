@@ -108,7 +108,12 @@ LONG = {
     "sharded_cache": ["blue"],
     "sharded_store": ["'ok'"],
     "toolkit": ["took the lock", "python toolkit.py &"],
-    "trio_driver": ["JoinFinished"],
+    "trio_driver": [
+        "JoinFinished.*contacted=1",
+        "python trio_driver.py ann 127.0.0.1:7946 &",
+        "true </dev/tcp/127.0.0.1/7946",  # The program tries its seed only once.
+        "python trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946 &",
+    ],
     "websocket_member": [
         "JOIN",
         "python websocket_relay.py 7200 &",
