@@ -202,8 +202,8 @@ def random_rules(rng):
 
 @pytest.mark.slow
 def test_decisions_and_their_reasons_are_those_of_merged_policies(seed):
-    """The last release merges them, and a reason is part of a replicated result."""
-    rng, old = Random(seed), released("kvstore", "acl.access")
+    """Release 1.5.0 merges them, and a reason is part of a replicated result."""
+    rng, old = Random(seed), released("kvstore", "acl.access", release="1.5.0")
     for _ in range(50):
         names = rng.sample("pqrstuv", rng.randrange(8))  # One may have the token's name.
         rules, mode = {name: random_rules(rng) for name in [*names, ""]}, rng.choice([1, 2])
