@@ -1,5 +1,5 @@
-# Three servers. Before you lower `replicas`, retire the pods that will go; see Deployment in
-# Shoal's manual, which also has the commands for a lost volume and for a restore.
+# Three servers. Before you lower `replicas`, retire the pods that will go; see README.md,
+# which also has the commands for a lost volume and for a restore.
 apiVersion: v1
 kind: Service
 metadata:

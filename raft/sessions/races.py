@@ -2,7 +2,8 @@
 
 While results are slow, a busy client now and then sends a copy of a command to another server. The
 session executes the command once. Both copies meet the same load, so a slow cluster has no clear
-winner, and a server that is down delays no command.
+winner, and a server that is down delays no command. A quiet client sends no copies, because a crowd
+of those would double the cluster's load.
 
 Source: Dean and Barroso, "The Tail at Scale" (hedged requests).
 """

@@ -13,7 +13,7 @@ from tests.support.environment import ENVIRONMENT
 from tests.support.ports import free_port
 
 FOLDER = ROOT / "examples" / "reports"
-DEPLOYMENT = "operations/deploy.md"
+DEPLOYMENT, STEPS_PAGE = "operations/deploy.md", "../examples/reports/README.md"
 
 
 def copy_folder(target, job=None):

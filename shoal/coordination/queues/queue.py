@@ -215,7 +215,8 @@ class Queue(ProcessBound):
         the job is retried by the queue's `retry` policy, or else by `RetryPolicy()`.
 
         A job that loses its worker twice in a row may have killed the process. A client runs such
-        jobs one at a time, and runs no other job during their last attempt.
+        jobs one at a time, and runs no other job during their last attempt. That protects the other
+        jobs if `max_attempts` is at least 3, and each process has one client.
 
         Setting `stop` or cancelling the call stops the worker. It takes no more jobs, cancels the
         handlers that outlast `grace`, and hands their jobs back without using an attempt. A second

@@ -5,6 +5,9 @@ thousands of clients can prevent every election. The time between two refusals i
 loop is the cost of a call, including the transport's work. A session counts once in a turn: a busy
 client stops sending at its first refusal, so its other commands are no lasting load.
 
+The delay takes up to 65 s to fall, so another election within that time can cause another pause.
+So can the loss of a follower, if the other then falls behind and the leader loses its quorum.
+
 Source: gRPC proposal A6 (server pushback); RFC 9110, 10.2.3 (Retry-After).
 """
 

@@ -13,13 +13,14 @@ import pytest
 import kvstore as kv
 import shoal.sync
 from tests.interop.programs.running import find, started
-from tests.support.guide_service import CLIENTS, Service, block
+from tests.support.guide_service import Service
 from tests.support.http_clients import COUNT, HOST, READ, visits
 from tests.support.ports import free_port
+from tests.support.reports import FOLDER
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]
-LINES = block(CLIENTS, "proxy_pass", "nginx")
+LINES = (FOLDER / "nginx.conf").read_text()
 
 
 @pytest.fixture(scope="module")

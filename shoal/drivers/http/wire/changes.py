@@ -2,7 +2,7 @@
 
 A request for changes is `[start, end, after, timeout, actor]`. It has its position in the history,
 so the next one can go to any server. The answer is a sequence of MessagePack values: a row for each
-event, and then the revision that it has reached.
+event, `[key, revision, entry, cause]`, and then the revision that it has reached.
 
 A request for a job is `[claim, workers, timeout]`, where `claim` is an encoded `ClaimFirst`. The
 answer is the number of workers that should try the claim.

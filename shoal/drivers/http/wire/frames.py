@@ -1,4 +1,39 @@
-"""The messages of a stream, which is a WebSocket. The reference states their format."""
+"""The format of calls. A client posts each, or sends many over a WebSocket, the *stream*.
+
+| Call | Request | Response with the status 200 |
+|---|---|---|
+| `execute` | an attempt of a `RemoteClient`, or a batch | the reply of `RaftDriver.execute` |
+| `query` | the argument of the application's `query` | its result |
+| `peek` | a query of the store | its result from this server's state |
+| `lockout` | a command of the store | why it would lock the administrators out, or nothing |
+
+The modules `changes`, `confirmations`, `renewals` and `tokens` specify the other calls.
+
+A POST goes to `/execute` or `/query`, with plain bytes as its body. Its response has the lineage in
+`CLUSTER_HEADER`, as MessagePack in hexadecimal. Each POST and handshake carries the client's token.
+
+`GET /execute` opens the stream. Each message is a MessagePack array of frames. A request is
+`[number, call, body]`, and its response is `[number, status, body]`. Both sides ignore further
+fields. An empty call cancels the one with that number. A request with a body over `SMALL` must be
+posted. A longer response comes in parts of that size, and all but the last have the status 206.
+
+A server's first frame is its greeting, `[0, 200, [lineage, is_store, is_swept]]`. It repeats that
+before a response if it has changed, and after a request with the number 0. `[0, 503, reason]` asks
+the client to send no new calls, and to close the stream after its last response.
+
+| Status | Cause; the body is a text |
+|---|---|
+| 403 | The request has the header `Origin`, or a route refuses the token. |
+| 404 | The call is unknown, or needs a store. |
+| 408 | The upload has stalled. |
+| 410 | The changes of a poll are no longer kept. |
+| 413 | The request is over 1 KiB larger than `Config.payload_size_max`, and larger than a batch. |
+| 422 | The call is malformed or denied, the query has raised, or its answer is unusable. |
+| 500 | The server has failed. |
+| 503 | The server cannot answer now, has no room, or the caller's token has changed meanwhile. |
+
+A client retries unless the status is 410, 413 or 422. A denied command has the reply "rejected".
+"""
 
 from __future__ import annotations
 
