@@ -8,8 +8,12 @@ form an empty cluster.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
+
+#: A file that says that no program but the ready server has written to the log since its check.
+SERVER_MARK: Final = "shoal.server"
 
 
 def has_log(path: Path) -> bool:

@@ -114,6 +114,18 @@ class TestLogs:
 
         assert read(asyncio.run(main())) == b"v"
 
+    def test_its_own_log_is_refused_once_an_extension_has_written_to_it(self, tmp_path):
+        open_log(tmp_path / "log", "a", adopt=False).close()
+        directory = write(tmp_path, extended(), for_extension(PUT), is_killed=True)
+
+        refuses(directory, "has the log of an extended store", adopt=True)
+
+    def test_a_program_that_only_opens_the_log_leaves_the_mark(self, tmp_path):
+        open_log(tmp_path, "a", adopt=False).close()
+        LogDirectory(tmp_path).close()
+
+        assert (tmp_path / "shoal.server").exists()
+
     def test_the_mark_of_an_earlier_log_does_not_count(self, tmp_path):
         directory = write(tmp_path, extended(), PUT, is_killed=True)
         open_log(tmp_path / "earlier", "a", adopt=False).close()
