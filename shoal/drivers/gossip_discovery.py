@@ -271,6 +271,7 @@ class GossipDiscovery:
         """
         if not self._has_left:
             self.call(self.agent.leave)
+            self._server._has_retired = True  # noqa: SLF001
 
     @property
     def _has_left(self) -> bool:
