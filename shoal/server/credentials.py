@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import re
+import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from memberlist import Keyring
 from shoal.base.net.certificates import Files, read_tls
+from shoal.metrics.certificate_expiry import expiry_times
 
 CREATE_KEY: Final = "(umask 077; openssl rand -hex 32 >key)\n"
 CREATE_CERTIFICATES: Final = """\
@@ -39,6 +42,15 @@ def read_credentials() -> tuple[Keyring, Files]:
         ) from None
     read_tls(tls, serves=False)
     return keyring, tls
+
+
+def expiry_warnings(tls: Files) -> Iterator[str]:
+    """Such a server still starts, because its vote counts, and it reads renewed files by itself."""
+    labels = str(tls[1]), f"{tls[0]}, or a CA in {tls[1]},"
+    for label, expiry in expiry_times(read_tls(tls, serves=False).contexts()[0], labels).items():
+        if expiry < time.time():
+            day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
+            yield f"the certificate {label} expired on {day}: clients fail until you renew it"
 
 
 def _check_present(folder: Path, *, needs_key: bool) -> None:
