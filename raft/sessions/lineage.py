@@ -52,10 +52,11 @@ class Clusters:
 
     Attributes:
         moves: How often the client has moved to another cluster.
+        is_astray: Whether its latest move was to a cluster that is no restore of the one before.
     """
 
     def __init__(self) -> None:
-        self.moves = 0
+        self.moves, self.is_astray = 0, False
         self._current: Lineage = ()
         self._replaced: deque[Cluster] = deque(maxlen=_REPLACED_MAX)
 
@@ -76,6 +77,8 @@ class Clusters:
         replaced = [each for each in lineage[1:][:_REPLACED_MAX] if each not in self._replaced]
         has_moved = bool(self._current) and (bool(replaced) or self.is_other(lineage))
         self.moves += has_moved
+        if has_moved:
+            self.is_astray = not continues(lineage, self._current)
         self._replaced += replaced
         if has_moved or not self._current or lineage[0][1]:  # Keep an origin that is known.
             self._current = lineage
