@@ -217,6 +217,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the store uses at least 95% of its quota of {{ $labels.unit }}; at the quota, writes that add data fail"
 
+      - alert: RaftPrefixQuotaNearlyFull
+        expr: max by (job, namespace, app, prefix, unit) (shoal_raft_prefix_quota_used / shoal_raft_prefix_quota_limit) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.prefix }} uses more than 80% of its quota of {{ $labels.unit }}"
+
       - alert: RaftVersionsHeld
         expr: max by (job, namespace, app) (shoal_raft_versions_held) > 0
         for: 1d

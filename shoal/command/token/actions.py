@@ -6,10 +6,10 @@ import argparse
 import sys
 from collections.abc import Callable
 
-from kvstore import Level, Rule, Token
 from shoal.base.parsing.text import printable
 from shoal.base.process.terminal import table
 from shoal.command.kv.actions import with_store
+from shoal.drivers.raft_common.administration import rights
 from shoal.remote.client import Client
 
 _OPEN = "warning: this server still gives a client without a token all rights"
@@ -31,15 +31,13 @@ def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
 
 
 async def _create(store: Client, options: argparse.Namespace) -> int:
-    rights = {key: getattr(options, key) for key in ("write", "read", "admin", "first")}
-    print(await store.create_token(options.name, **rights))
+    given = {key: getattr(options, key) for key in ("write", "read", "admin", "first")}
+    print(await store.create_token(options.name, **given))
     return 0
 
 
 async def _list(store: Client, _: argparse.Namespace) -> int:
-    rows = [
-        [printable(name), printable(_rights(it))] for name, it in (await store.tokens()).items()
-    ]
+    rows = [[printable(name), printable(rights(it))] for name, it in (await store.tokens()).items()]
     print(table(("name", "rights"), rows, None))
     return 0
 
@@ -49,13 +47,3 @@ async def _revoke(store: Client, options: argparse.Namespace) -> int:
         return 0
     print(f"there is no token {options.name!r}", file=sys.stderr)
     return 1
-
-
-def _rights(token: Token) -> str:
-    links = [*(f"policy {it}" for it in token.policies), *(f"role {it}" for it in token.roles)]
-    return "admin" if token.management else ", ".join([*map(_rule, token.rules), *links]) or "none"
-
-
-def _rule(rule: Rule) -> str:
-    flag = {Level.WRITE: "write", Level.LIST: "read"}.get(rule.level)
-    return f"{flag} {rule.label}" if flag and rule.resource == "key" and rule.prefix else str(rule)

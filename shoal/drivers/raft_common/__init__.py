@@ -8,5 +8,5 @@
 | extensions.py | holds back the requests for an extension that is not active |
 | workers.py, gil.py | the threads, and their share of the GIL |
 | calls.py | functions that run on those threads |
-| log_messages.py | what the drivers log |
+| log_messages.py, administration.py | what the drivers log; the second needs kvstore |
 """

@@ -30,6 +30,7 @@ CASES = [
     ('quota_used{unit="bytes"}', "900x20", "RaftQuotaNearlyFull"),
     ('quota_used{unit="bytes"}', "0x9 950x10", "RaftQuotaFull"),
     ('quota_limit{unit="keys"}', "0x20", "RaftQuotaFull"),
+    ('prefix_quota_used{prefix="a/",unit="bytes"}', "90x20", "RaftPrefixQuotaNearlyFull"),
     ("voters", "4x20", "RaftNoServerMayFail"),
     ("ready", "0x20", "RaftServerNotReady RaftNoServerMayFail"),
     ("problems", "1x20", "RaftServerHasProblems"),
@@ -51,6 +52,7 @@ def healthy():
     async def scrape():
         server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
         async with server, asyncio.timeout(30):
+            await server.submit(kv.encode_command(kv.SetQuota("a/", max_bytes=100)))
             await server.submit(kv.encode_command(kv.SetQuota("", 10, 1000)))
             while "shoal_raft_quota_limit{" not in server.metrics():  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
