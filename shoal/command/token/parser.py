@@ -5,12 +5,13 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from shoal.base.process.arguments import Parser, utf8
+from shoal.base.process.arguments import Parser, seconds, utf8
 from shoal.base.process.menu import choose
 from shoal.command.flags import add_toolkit, command_first, is_http, read_credentials
 
 COMMANDS = {
     "create": "create a token, and print its secret",
+    "set": "replace a token's rights, or declare a token with a known secret",
     "list": "list the tokens and their rules",
     "revoke": "remove a token",
 }
@@ -32,7 +33,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
-    about = "Create, list and revoke the access tokens of https:// clients."
+    about = "Create, change, list and revoke the access tokens of https:// clients."
     return choose(command_first(arguments, COMMANDS), program, about, COMMANDS, call)
 
 
@@ -41,10 +42,18 @@ def _parser(name: str, program: str) -> Parser:
     add = parser.add_argument
     if name != "list":
         add("name", type=utf8, metavar="NAME", help="the token's public name")
-    if name == "create":
+    if name == "set":
+        about = "create the token if it is missing, with this secret; - for standard input"
+        add("--secret-file", type=argparse.FileType("rb"), metavar="FILE", help=about)
+    if name in ("create", "set"):
         for flag, verb in ("write", "use"), ("read", "observe"):
             about = f"it may {flag} the keys, and {verb} the recipes, under PREFIX (repeatable)"
             add(f"--{flag}", type=utf8, action="append", default=[], metavar="PREFIX", help=about)
+        about = "it may write the one key NAME, and use the lock with that name (repeatable)"
+        add("--write-name", type=utf8, action="append", default=[], metavar="NAME", help=about)
+        add("--read-all", action="store_true", help="it may read every key")
+        add("--monitor", action="store_true", help="it may run `store status`")
+        add("--ttl", type=seconds, metavar="SECONDS", help="it expires after this time")
         add("--admin", action="store_true", help="it may do everything")
         about = "confirm that the store's first token shuts out the clients that have none"
         add("--first", action="store_true", help=about)
