@@ -33,7 +33,10 @@ _COMMANDS = {
         "recover from one data directory, after a majority is lost",
     ),
 }
-COMMANDS = {name: summary for name, (_, summary) in _COMMANDS.items()}
+COMMANDS = {
+    name: f"(runtime only) {summary}" if module.startswith(_RUNTIME) else summary
+    for name, (module, summary) in _COMMANDS.items()
+}
 
 
 def main(arguments: Sequence[str], program: str) -> int:

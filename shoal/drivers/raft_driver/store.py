@@ -93,6 +93,9 @@ class StoreMonitor:
             self._is_measuring = True
             self._worker.run(self._measure, self._on_measured)
 
+    def quota(self) -> dict[str, tuple[int, int]]:
+        return {unit: (self._sample.used[unit], it) for unit, it in self._sample.limits.items()}
+
     def problems(self) -> Iterator[str]:
         limits, used, is_history_large, _ = self._sample
         for unit, limit in limits.items():
