@@ -58,6 +58,8 @@ class Tree:
         self.history = history
         self.directories = directories
         self.revision = 0
+        # The changes that `visible_revision` has examined, and the last visible one among them.
+        self._visible = 0, NO_LINK
 
     # --- changes
 
@@ -312,16 +314,19 @@ class Tree:
         If the uncompacted history contains only changes to hidden keys, the result is the oldest
         readable revision (`history.floor`). If the history is empty, the result is the revision of
         the last change, even if that change was to a hidden key. The key that consists only of
-        U+0001 is treated as hidden here. Complexity: O(changes to hidden keys since the last
-        visible change).
+        U+0001 is treated as hidden here. Complexity: O(changes to hidden keys since the last call).
         """
         history = self.history
-        for sequence in range(history.sequence - 1, history.floor_sequence - 1, -1):
-            change = history.at(sequence)
+        (examined, found), end = self._visible, history.sequence
+        for sequence in range(end - 1, max(examined, history.floor_sequence) - 1, -1):
             # This comparison also skips the visible key "\x01". Do not change it to `>=` without a
             # new feature level, because the revision is part of a transaction's replicated result.
-            if change[CHANGED_KEY] > VISIBLE:
-                return change[REVISION]
+            if history.at(sequence)[CHANGED_KEY] > VISIBLE:
+                found = sequence
+                break
+        self._visible = end, found
+        if found >= history.floor_sequence:
+            return history.at(found)[REVISION]
         return history.floor if len(history) else self.revision
 
     def index_between(self, low: str, high: str | None, directory: str) -> int:
