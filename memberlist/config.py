@@ -152,7 +152,7 @@ class Config:
             makes the packet smaller, as in memberlist. A stream frame is compressed unless only the
             uncompressed frame is within `frame_size_max` and `stream_decompressed_max`, or it is a
             large state exchange that does not shrink. A member keeps its last large state exchange
-            in memory, and compresses only what has changed.
+            in memory, and compresses only what has changed. Data that looks random is sent as is.
         compression_size_min: Minimum size of a packet to compress. This minimum does not apply to
             streams.
         allowed_networks: CIDR networks that member addresses received from peers must lie in; None

@@ -11,6 +11,7 @@ Source: Welch (1984); Go `compress/lzw`.
 from __future__ import annotations
 
 import struct
+import zlib
 from collections.abc import Iterable, Iterator
 from functools import cache
 from operator import length_hint
@@ -38,6 +39,18 @@ class Block(NamedTuple):
 
     text: bytes
     data: bytes
+
+
+def looks_random(data: bytes) -> bool:
+    """Return whether `data` is too close to random for LZW to shorten it.
+
+    Deflate compresses better than LZW, and is far faster than LZW in Python, so it makes the trial.
+
+    >>> from random import Random
+    >>> looks_random(Random(1).randbytes(1000)), looks_random(b"some text " * 100)
+    (True, False)
+    """
+    return len(data) >= 512 and len(zlib.compress(data, 1)) > 0.85 * len(data)
 
 
 def compress(data: bytes) -> bytes:

@@ -22,6 +22,7 @@ from zlib import crc32
 
 from memberlist.errors import DecodeError
 from memberlist.wire.codec import decode_compressed, encode_compressed
+from memberlist.wire.lzw import looks_random
 from memberlist.wire.messages import MessageType
 from memberlist.wire.security import ENCRYPTION_OVERHEAD, NONCE_SIZE, Keyring
 
@@ -174,9 +175,11 @@ class PacketCodec:
 
     def compress(self, message: bytes) -> bytes:
         """Do the first step of `seal`, whose result is the same for every receiver."""
-        if self._compression and len(message) >= self._compression_size_min:
-            return min(message, encode_compressed(message), key=len)
-        return message
+        if not self._compression or len(message) < self._compression_size_min:
+            return message
+        if looks_random(message):
+            return message
+        return min(message, encode_compressed(message), key=len)
 
     def wrap(self, message: bytes, crc: bool) -> bytes:
         """Do the rest of `seal`."""

@@ -47,6 +47,7 @@ from memberlist.wire.dialect import (
     take_bool,
     take_uint,
 )
+from memberlist.wire.lzw import looks_random
 from memberlist.wire.messages import MessageType, PushPull, StreamMessage, UserMessage
 from memberlist.wire.packet import label_header
 from memberlist.wire.security import NONCE_SIZE, Keyring, sealed_size
@@ -511,8 +512,8 @@ def compress_within_limits(
 ) -> tuple[bytes, bool]:
     """Return a message, compressed if possible, and whether the resulting frame is within `limits`.
 
-    LZW expands random data. The message stays uncompressed if only the uncompressed frame is within
-    the limits; receivers accept both forms.
+    LZW expands random data. The message stays uncompressed if it looks random, or if only the
+    uncompressed frame is within the limits; receivers accept both forms.
 
     Args:
         parts: The message, including its type byte. Only a message in several parts, which is a
@@ -533,6 +534,8 @@ def compress_within_limits(
     may_decompress = len(message) <= limits.decompressed_size
     if compressor is None or (plain_fits and not may_decompress):
         return message, plain_fits
+    if plain_fits and len(parts) == 1 and looks_random(message):
+        return message, True
     if len(parts) > 1 and len(message) >= REUSE_SIZE_MIN:
         compressed = wrap_compressed(compressor.compress(parts))
         if len(compressed) >= len(message):

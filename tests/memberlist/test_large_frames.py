@@ -69,7 +69,7 @@ def test_user_state_that_compression_expands_beyond_the_limit_arrives(encrypted:
 
 
 def test_a_frame_is_compressed_up_to_exactly_the_limit() -> None:
-    payload = noise(2000)
+    payload = bytes(byte & 63 for byte in noise(2000))  # LZW enlarges it, but still runs.
     plain = encode_user_message(payload)
     compressed = encode_compressed(plain)
     size = len(compressed) - 1  # The limit excludes the type byte.
