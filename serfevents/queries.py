@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from serfevents.arguments import check_text
@@ -22,7 +22,7 @@ from serfevents.core import Core, Source
 from serfevents.direct import DirectClock
 from serfevents.errors import InvalidExpression, PayloadTooLarge, QueueFull
 from serfevents.filters import compile_filters
-from serfevents.member_table import MemberTable
+from serfevents.member_table import MemberTable, is_active
 from serfevents.members import Member
 from serfevents.outputs import Kind, QueryAcknowledged, QueryAnswered, QueryFinished
 from serfevents.records import Address
@@ -181,6 +181,7 @@ class Queries:
         payload: bytes,
         *,
         filters: tuple[bytes, ...] = (),
+        nodes: Sequence[str] = (),
         ack: bool = False,
         relay_factor: int = 0,
         timeout: float | None = None,
@@ -190,8 +191,9 @@ class Queries:
     ) -> int:
         """Query all members that match the filters; return a number that identifies the query.
 
-        A direct query can name its recipients in `to` instead, so that it needs no filter. The
-        exceptions are those of `SerfEvents.query`.
+        `nodes` repeats the names in the filters, so that only those members are examined. A direct
+        query can name its recipients in `to` instead, so that it needs no filter. The exceptions
+        are those of `SerfEvents.query`.
         """
         core = self._core
         config = core.config
@@ -212,7 +214,7 @@ class Queries:
             raise PayloadTooLarge("query", size, config.query_size_limit)
         if len(self._open) >= config.open_queries_max:
             raise QueueFull("open queries", config.open_queries_max)
-        selected = self._selected(filters) if to is None else to
+        selected = self._selected(filters, nodes) if to is None else to
         if broadcast:
             core.require_room(_QUERY)
         elif len(selected) > config.direct_query_max:
@@ -249,12 +251,13 @@ class Queries:
                     core.reply(address, name, message)
         return opened.number
 
-    def _selected(self, filters: tuple[bytes, ...]) -> dict[str, Address]:
+    def _selected(self, filters: tuple[bytes, ...], nodes: Sequence[str]) -> dict[str, Address]:
         """Return the addresses, by name, of the alive or leaving members that match `filters`.
 
-        Complexity: O(members).
+        Complexity: O(nodes), or O(members) without `nodes`.
         """
-        matches = compile_filters(filters)
+        matches, table = compile_filters(filters), self._table
+        named = filter(is_active, filter(None, map(table.get, nodes)))
 
         def is_selected(member: Member) -> bool:
             try:
@@ -266,7 +269,7 @@ class Queries:
 
         return {
             entry.member.name: entry.member.address
-            for entry in self._table.active
+            for entry in (named if nodes else table.active)
             if is_selected(entry.member)
         }
 

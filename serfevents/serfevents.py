@@ -701,6 +701,7 @@ class SerfEvents:
                 name,
                 payload,
                 filters=filters,
+                nodes=nodes,
                 ack=bool(ack),
                 relay_factor=relay_factor,
                 timeout=timeout,
