@@ -48,6 +48,8 @@ class Races:
 
     def measure(self, round_trip: float, now: float) -> None:
         """Record a round trip at the current server. That of a redirect is infinite."""
+        if self._measured_at == -inf and round_trip < inf:  # A crowd's first commands are slow.
+            self._started_at = now
         self._round_trip, self._measured_at = round_trip, now
 
     def is_due(self, now: float) -> bool:

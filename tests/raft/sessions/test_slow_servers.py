@@ -214,7 +214,8 @@ def test_a_late_result_of_the_current_server_restarts_the_timer():
 
 def racing():
     """Return a client whose last result took 0.4 s, and the two copies of its next command."""
-    client, (first,) = started(b"1")
+    client, (earlier, first) = started(b"0", b"1")
+    answer(client, earlier, b"", 0.0)
     answer(client, first, b"", 0.4)
     (original,) = submit(client, 0.499)
     now, (copy,) = wait(client)
@@ -388,7 +389,8 @@ def test_a_copy_is_awaited_after_its_original_has_timed_out():
 
 
 def test_a_cancelled_command_is_not_raced():
-    client, (first, _) = started(b"1", b"2")
+    client, (earlier, first, _) = started(b"0", b"1", b"2")
+    answer(client, earlier, b"", 0.0)
     answer(client, first, b"", 0.4)
     client.cancel(client.submit(b"x", 0.5), 0.5)
     drain(client)
