@@ -1,4 +1,4 @@
-"""Processes of 3.0.0 and of this release share a lock, through an upgrade and a rollback."""
+"""Processes of the last release and of this one share a lock, through an upgrade and a rollback."""
 
 import json
 import os
@@ -116,7 +116,7 @@ class Drill(ExitStack):
 
 
 def test_no_token_falls_and_only_paused_holders_overlap(tmp_path, seed):
-    old = unpack(tmp_path / "old", "3.0.0")
+    old = unpack(tmp_path / "old")
     with Drill(tmp_path, seed) as drill:
         for name in drill.ports:
             drill.start_server(old, name)
