@@ -51,8 +51,6 @@ from raft.sessions.lineage import Lineage, read_lineage
 #: The calls. A GET of `/execute` opens the stream, so a proxy that forbids commands forbids it too.
 EXECUTE, QUERY, PEEK, CHANGES, LOCKOUT = "execute", "query", "peek", "changes", "lockout"
 CONFIRM, RENEW, TOKENS = "confirm", "renew", "tokens"
-#: The calls that a server gathers from all of its streams. A server of 3.0 does not know them.
-GATHERED: Final = (CONFIRM, RENEW)
 #: The calls that write. Their answer reports what has happened, whoever the caller is by then.
 WRITING: Final = (EXECUTE, RENEW)
 #: The statuses with a meaning of their own.
