@@ -47,7 +47,7 @@ def _run(name: str, runtime_module: str, parser: Parser, options: argparse.Names
     """Call the function `name` of the module for the URL's scheme."""
     if is_http(options.at):
         with needs_extra("https://", "http"):
-            module = importlib.import_module("shoal.command.store.https")
+            module = importlib.import_module(f"shoal.command.store.https_{name}")
     else:
         module = importlib.import_module(f"shoal.runtime.command.store.{runtime_module}")
     try:

@@ -15,7 +15,7 @@ from shoal.base.process.run import run
 from shoal.base.process.terminal import table
 from shoal.command.flags import read_credentials
 from shoal.command.kv.actions import with_store
-from shoal.command.store.https import open_servers
+from shoal.command.store.https_status import open_servers
 from shoal.command.store.servers import Failed, Servers
 from shoal.coordination.backends.backend import expect
 from shoal.drivers.raft_driver.store import share

@@ -1,31 +1,24 @@
-"""`shoal store status` and `backup` for the toolkit's servers."""
+"""`shoal store status` for the toolkit's servers."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
 import json
-import sys
-from collections import deque
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from pathlib import Path
-from typing import Any, BinaryIO
-from urllib.parse import quote
+from typing import Any
 
-from raft.sessions.lineage import continues
-from raft.statemachine.replicated.backups import BackupHeader, read_backup
 from shoal.base import timeouts
 from shoal.base.parsing.text import printable
 from shoal.base.process.arguments import Parser
 from shoal.base.process.run import report_if_slow, run
-from shoal.base.process.terminal import Progress, mebibytes, table, terminal_width
-from shoal.command.store.output import open_draft
+from shoal.base.process.terminal import table, terminal_width
 from shoal.command.store.servers import Denied, Failed, Servers
 from shoal.errors import Refused
 
-#: The bytes that are read at a time, and the limit for a status.
-_CHUNK = 1 << 20
+#: The limit for a status, in bytes.
+_STATUS_MAX = 1 << 20
 
 #: The fields of a `ServerStatus` that the table shows.
 _COLUMNS = "name", "role", "leader", "last_term", "last_index"
@@ -36,14 +29,6 @@ def status(parser: Parser, options: argparse.Namespace) -> int:
     return run(_show_status(open_servers(parser, options), as_json=options.json))
 
 
-def backup(parser: Parser, options: argparse.Namespace) -> int:
-    """Save the first intact backup that a listed server sends."""
-    servers = open_servers(parser, options)
-    if options.stale and len(servers.addresses) > 1:
-        parser.error("with --stale, pass one server: the one with the latest log")
-    return run(_save_backup(servers, options.file, stale=options.stale))
-
-
 def open_servers(parser: Parser, options: argparse.Namespace) -> Servers:
     try:
         return Servers(options)
@@ -51,11 +36,8 @@ def open_servers(parser: Parser, options: argparse.Namespace) -> Servers:
         parser.error(str(error))
 
 
-# --- status
-
-
 async def _show_status(servers: Servers, *, as_json: bool) -> int:
-    found = await _ask_all(servers)
+    found = await ask_all(servers)
     answers = found.values()
     if as_json:
         print(json.dumps(found, indent=2))
@@ -64,33 +46,33 @@ async def _show_status(servers: Servers, *, as_json: bool) -> int:
         print(table(heads, [_row(*each) for each in found.items()], terminal_width()))
         for line in _members(answers):
             print(printable(line))
-    _check_same_tokens(found)
-    _check_one_cluster(_clusters(found))
+    check_same_tokens(found)
+    check_one_cluster(cluster_ids(found))
     return 0 if any(each["is_ready"] for each in answers) else 1
 
 
-async def _ask_all(servers: Servers) -> dict[str, dict[str, Any]]:
+async def ask_all(servers: Servers) -> dict[str, dict[str, Any]]:
     with report_if_slow("waiting for the servers"):
         answers = await asyncio.gather(*(_ask_status(servers, it) for it in servers.addresses))
     return dict(zip(servers.addresses, answers, strict=True))
 
 
-def _clusters(found: dict[str, dict[str, Any]]) -> dict[str, str]:
+def cluster_ids(found: dict[str, dict[str, Any]]) -> dict[str, str]:
     """Return the cluster's ID for each address that has named one."""
     return {address: str(it["cluster_id"]) for address, it in found.items() if it.get("cluster_id")}
 
 
-def _check_same_tokens(found: dict[str, dict[str, Any]]) -> None:
+def check_same_tokens(found: dict[str, dict[str, Any]]) -> None:
     """A server that denies access names no cluster, but it may have another than the rest."""
     denying = [address for address, it in found.items() if it.get("is_denied")]
-    if denying and _clusters(found):
+    if denying and cluster_ids(found):
         raise Refused(
             f"only some servers deny access ({', '.join(denying)}), so they may belong to different"
             " clusters: check $SHOAL_TOKEN, and remove a wrong server from the URL"
         )
 
 
-def _check_one_cluster(clusters: dict[str, str]) -> None:
+def check_one_cluster(clusters: dict[str, str]) -> None:
     if len(set(clusters.values())) > 1:
         listed = ", ".join(f"{address} is in {cluster}" for address, cluster in clusters.items())
         raise Refused(
@@ -103,7 +85,7 @@ async def _ask_status(servers: Servers, address: str) -> dict[str, Any]:
     try:
         async with servers.get(address, "/status") as response, timeouts.timeout(servers.timeout):
             body = b""
-            while len(body) < _CHUNK and (chunk := await response.content.read(_CHUNK)):
+            while len(body) < _STATUS_MAX and (chunk := await response.content.read(_STATUS_MAX)):
                 body += chunk
         return _read_status(body)
     except Failed as error:
@@ -155,77 +137,3 @@ def _summary(servers: list[dict[str, Any]], latest: dict[str, Any]) -> Iterator[
     for each in servers:
         for name, seconds in each.get("silent", {}).items():
             yield f"Down: {name}, from which the leader has not heard for {seconds:.0f} s"
-
-
-# --- backup
-
-
-async def _save_backup(servers: Servers, name: str, *, stale: bool) -> int:
-    with open_draft(name) as file:
-        address, header = await _first_backup(servers, file, stale=stale)
-        size = file.tell()
-        _keep_unrelated(name, header)
-    state = f"cluster {header.cluster_id} at index {header.index} from {address}"
-    warning = "; it may be stale, because no quorum confirmed it" if stale else ""
-    print(f"backed up {printable(state)} ({mebibytes(size)}){warning}", file=sys.stderr)
-    return 0
-
-
-def _keep_unrelated(name: str, new: BackupHeader) -> None:
-    """Servers that have all lost their disks form an empty cluster, which replaces no backup."""
-    path, old = Path(name).resolve(), None
-    if name != "-" and path.is_file():
-        with suppress(OSError, ValueError), path.open("rb") as file:
-            old, _ = read_backup(iter(lambda: file.read(_CHUNK), b""))
-    if old is not None and not continues(new.sources, old.sources):
-        kept = path.replace(path.with_name(f"{path.name}.{quote(old.cluster_id, safe='')}"))
-        text = f"warning: {name} was the backup of an unrelated cluster, and is kept as {kept}"
-        print(printable(text), file=sys.stderr)
-
-
-async def _first_backup(
-    servers: Servers, file: BinaryIO, *, stale: bool
-) -> tuple[str, BackupHeader]:
-    found = await _ask_all(servers) if len(servers.addresses) > 1 else {}
-    _check_same_tokens(found)
-    _check_one_cluster(clusters := _clusters(found))
-    failures = []
-    # A frozen server comes last, so that it does not cost a second timeout.
-    for address in sorted(servers.addresses, key=lambda each: each not in clusters):
-        try:
-            await _download(servers, address, "/backup?local" if stale else "/backup", file)
-            header = _verify(file)
-        except Failed as error:
-            failures.append(f"{address}: {error}")
-        else:  # The server may have sent no status.
-            _check_one_cluster(clusters | {address: header.cluster_id})
-            return address, header
-    if any("no answer within" in each for each in failures):  # It is silent until it has all.
-        failures.append("a large store may need a longer --timeout")
-    raise Refused(f"no server sent a backup: {'; '.join(failures)}")
-
-
-async def _download(servers: Servers, address: str, path: str, file: BinaryIO) -> None:
-    file.seek(0)
-    file.truncate()
-    progress = Progress("backup")
-    try:
-        async with servers.get(address, path) as response:
-            async for chunk in response.content.iter_chunked(_CHUNK):
-                file.write(chunk)
-                progress.tell(f"{mebibytes(file.tell())} from {address}")
-    finally:
-        progress.end()
-
-
-def _verify(file: BinaryIO) -> BackupHeader:
-    """Check the file as `check_backup` would, without loading it whole."""
-    file.seek(0)
-    try:
-        header, state = read_backup(iter(lambda: file.read(_CHUNK), b""))
-        deque(state, maxlen=0)
-    except ValueError as error:
-        raise Failed(str(error)) from None
-    if header is None:
-        raise Failed("the response is not a backup")
-    return header
