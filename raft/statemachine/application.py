@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 # Type checkers read `*args: Any, **kwargs: Any` as "any further parameters, or none".
@@ -199,6 +201,23 @@ class SupportsLevels(Protocol):
 
     def raise_feature_level(self, level: int, /) -> None:
         """Switch to the rules of `level`. Every server calls this at the same log entry."""
+
+
+class SupportsEntryTime(Protocol):
+    """A `kvstore.Replica`, as the base of an `Extended`. This protocol is not public."""
+
+    def _during_entry(self, index: int, now: float, /) -> AbstractContextManager[object]:
+        """Return the block in which the extension runs. The extension may pass another time."""
+
+
+class SupportsAudit(Protocol):
+    """A `kvstore.Replica`, for a driver that reports its changes. This protocol is not public."""
+
+    def _open_audit(self) -> deque[Any]:
+        """Return a queue to which `apply` adds each later change of a token or a quota.
+
+        The caller must keep emptying it, on any one thread. A restored snapshot adds nothing.
+        """
 
 
 class SupportsCheckpoints(Protocol):

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from kvstore.acl.credentials import Actor, Credential, stored_hash
+from kvstore.acl.credentials import Credential, stored_hash
 from kvstore.acl.rules import Level, Rule, Token
-from kvstore.commands import Command, DropQuota, DropToken, SetQuota, SetToken
+
+if TYPE_CHECKING:
+    from kvstore.replica import AuditRecord
+
+#: The characters of a token's rights that a log line shows.
+_RIGHTS_MAX: Final = 1000
 
 #: The rules for which `shoal token` has a flag without an argument.
 FLAGS: Final = {
@@ -28,20 +33,24 @@ def _rule(rule: Rule) -> str:
     return next((name for name, known in FLAGS.items() if rule == known), str(rule))
 
 
-def change(actor: Actor, command: Command, old: Token | None) -> str:
-    """Describe a command that has succeeded. A mere name proves nothing, so it is omitted."""
+def describe(record: AuditRecord) -> str:
+    """Say who has changed what. An actor that is a mere name proves nothing, so it is omitted."""
+    actor, name, old, new = record.actor, record.name, record.old, record.new
     who = f"the token {actor.accessor!r}" if isinstance(actor, Credential) else "a trusted caller"
-    match command:
-        case SetToken(token, ttl):
-            what = f"{'changed' if old else 'created'} the token {token.accessor!r}"
-            if old and stored_hash(old.secret) != stored_hash(token.secret):
-                what += " and its secret"
-            what += f": {rights(token)[:1000]!r}" + (f" for {ttl / 1000:.0f} s" if ttl else "")
-        case DropToken(name):
-            what = f"revoked the token {name!r}"
-        case SetQuota(prefix, keys, size):
-            what = f"set the quota on {prefix!r}: max_keys={keys}, max_bytes={size}"
-        case _:
-            assert isinstance(command, DropQuota)
-            what = f"dropped the quota on {command.prefix!r}"
-    return f"{who} {what}"
+    if isinstance(new, Token):
+        what = f"{'changed' if old else 'created'} the token {name!r}"
+        if isinstance(old, Token) and stored_hash(old.secret) != stored_hash(new.secret):
+            what += " and its secret"
+        if new.expires is not None:
+            what += f", for {max(0, new.expires - record.clock) / 1000:,.0f} s"
+        text = rights(new)
+        return f"{who} {what}: {text[:_RIGHTS_MAX]!r}{'...' if len(text) > _RIGHTS_MAX else ''}"
+    if isinstance(old, Token):
+        return f"{who} revoked the token {name!r}"
+    quota = f"the quota on {name!r}" if name else "the store's quota"
+    if new is None:
+        return f"{who} dropped {quota}"
+    limits = (
+        f"{n:,} {unit}" for n, unit in zip(new, ("keys", "bytes"), strict=True) if n is not None
+    )
+    return f"{who} set {quota} to {' and '.join(limits)}"

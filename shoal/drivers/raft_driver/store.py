@@ -1,16 +1,12 @@
-"""Reports the quotas, the tokens and an unlimited history of a `kvstore.Replica`."""
+"""Reports the quotas and an unlimited history of a `kvstore.Replica`."""
 
 from __future__ import annotations
 
 import sys
-from collections import deque
 from collections.abc import Iterator
 from heapq import nlargest
-from logging import INFO
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from raft.statemachine import Extended
-from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_common.workers import Worker
 from shoal.metrics.families import Family, Sample, gauge
 
@@ -19,9 +15,13 @@ _HISTORY_MAX: Final = 256 << 20
 _NEARLY_FULL: Final = 0.95
 #: In the order of `Store.quota` and `Store.usage`.
 _UNITS: Final = ("keys", "bytes")
-#: The most prefixes that the metrics name, and the most changes that wait for the log.
+#: The most prefixes that the metrics name.
 _PREFIXES_MAX: Final = 100
-_CHANGES_MAX: Final = 10_000
+#: In the order of the pairs of a `Usage`.
+_PREFIX_METRICS: Final = {
+    "shoal_raft_prefix_quota_used": "Usage of the prefixes that are closest to their quotas.",
+    "shoal_raft_prefix_quota_limit": "Quotas on those prefixes.",
+}
 
 #: The usage and the limit of a quota, by unit.
 Usage: TypeAlias = dict[str, tuple[int, int | None]]
@@ -56,37 +56,15 @@ class _Sample(NamedTuple):
 
 
 class StoreMonitor:
-    """Samples `application.store`. `_measure` runs on the application thread."""
+    """Samples `application.store`. Only `_measure`, on the application thread, reads from it."""
 
-    def __init__(self, application: object, worker: Worker, last_index: int) -> None:
+    def __init__(self, application: object, worker: Worker) -> None:
         module = sys.modules.get("kvstore.store")  # Other applications need no kvstore.
         store = module and getattr(application, "store", None)
         self._store: Any = store if module and isinstance(store, module.Store) else None
         self._worker = worker
         self._is_measuring = False
         self._sample = _Sample({}, {}, is_history_large=False)
-        self._changes: deque[Any] = deque(maxlen=_CHANGES_MAX)
-        self._replayed = last_index
-        replica: Any = application.base if isinstance(application, Extended) else application
-        if self._store is not None and hasattr(replica, "_audit"):
-            from shoal.drivers.raft_common.administration import change  # noqa: PLC0415
-
-            self._describe, replica._audit = change, self._changes  # noqa: SLF001
-
-    def log_changes(self, log: ServerLog) -> None:
-        """Log each change of a token or a quota since the last call."""
-        while self._changes:
-            index, *change = self._changes.popleft()
-            again = " (replayed)" if index <= self._replayed else ""
-            log.write(INFO, f"entry {index}{again}: {self._describe(*change)}")
-
-    def token_names(self) -> list[str]:
-        """Return the tokens that a client can use. Any thread may copy their table."""
-        if self._store is None:
-            return []
-        clock, tokens = self._store.clock, self._store._state.acl.tokens.copy()  # noqa: SLF001
-        valid = (it for it in tokens.values() if it.expires is None or it.expires > clock)
-        return [it.accessor for it in valid if it.secret and it.accessor != "shoal.servers"]
 
     def update(self) -> None:
         if self._store is not None and not self._is_measuring:
@@ -102,7 +80,8 @@ class StoreMonitor:
             if used[unit] >= _NEARLY_FULL * limit:
                 yield (
                     f"the store has used at least {_NEARLY_FULL:.0%} of its quota of {limit}"
-                    f" {unit}: delete keys, or submit a larger `SetQuota`"
+                    f" {unit}: delete keys, or raise the quota with `shoal quota set --store` or a"
+                    " `SetQuota`"
                 )
         if is_history_large:
             yield (
@@ -115,14 +94,14 @@ class StoreMonitor:
         if limits:
             yield gauge("shoal_raft_quota_limit", "Quota on the whole store.", limits, "unit")
             yield gauge("shoal_raft_quota_used", "Usage of that quota.", used, "unit")
-        for at, name in enumerate(("used", "limit") if prefixes else ()):
+        for at, (name, about) in enumerate(_PREFIX_METRICS.items() if prefixes else ()):
             samples = [
                 Sample(value, (("prefix", label(prefix)), ("unit", unit)))
                 for prefix, usage in prefixes
                 for unit, pair in usage.items()
                 if (value := pair[at]) is not None
             ]
-            yield Family(f"shoal_raft_prefix_quota_{name}", "gauge", "A prefix's quota.", samples)
+            yield Family(name, "gauge", about, samples)
 
     def _measure(self) -> _Sample:
         store, limits, used = self._store, {}, {}
