@@ -48,7 +48,9 @@ class Races:
 
     def measure(self, round_trip: float, now: float) -> None:
         """Record a round trip at the current server. That of a redirect is infinite."""
-        if self._measured_at == -inf and round_trip < inf:  # A crowd's first commands are slow.
+        # The first result begins a pause. While a crowd starts, all commands are slow, and a race
+        # would cost each new client a second connection.
+        if self._measured_at == -inf and round_trip < inf:
             self._started_at = now
         self._round_trip, self._measured_at = round_trip, now
 

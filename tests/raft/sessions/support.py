@@ -30,6 +30,14 @@ def started(*commands, servers=SERVERS, **options):
     return client, answer(client, register, SessionRegistered(7, ()))
 
 
+def slowed():
+    """Return a client whose second result came at 0.4 s, so a race is due, and that attempt."""
+    client, (first, second) = started(b"0", b"1")
+    answer(client, first, b"", 0.0)
+    answer(client, second, b"", 0.4)
+    return client, second
+
+
 def wait(client):
     now = client.next_timeout()
     client.handle_timeout(now)

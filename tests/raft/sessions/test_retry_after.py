@@ -11,7 +11,7 @@ from raft.sessions import Command, Register, RemoteClient, encode_reply, encode_
 from raft.sessions.replies import Status, decode_reply
 from raft.statemachine import RequestCompleted
 from tests.manual import blocks
-from tests.raft.sessions.support import SERVERS, answer, drain, failure, started, wait
+from tests.raft.sessions.support import SERVERS, answer, drain, failure, slowed, started, wait
 
 
 def push_back(client, attempt, seconds, now=0.0):
@@ -134,11 +134,12 @@ def test_a_refusal_that_a_result_has_overtaken_causes_no_pause():
 
 
 def test_a_rivals_refusal_causes_no_pause():
-    client, (attempt,) = started(b"1")
-    answer(client, attempt, b"", 0.4)
+    client, _ = slowed()
     client.submit(b"2", 0.4)
     original = client.poll()
-    _, (copy,) = wait(client)
+    now, (copy,) = wait(client)
+    assert now == 0.401
+    assert copy.server != original.server
     answer(client, original, b"", 0.8)
     push_back(client, copy, 10, 0.9)
 
@@ -162,9 +163,6 @@ def test_after_the_pause_the_client_adds_no_calls_for_a_while():
         client.submit(b"3", now)
         assert client.next_timeout() == due
         answer(client, drain(client)[0], b"", now + 0.4)
-
-
-# --- mixed releases
 
 
 # --- a transport's own reason to wait

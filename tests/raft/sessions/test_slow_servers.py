@@ -14,7 +14,7 @@ from raft.sessions import (
 from raft.sessions.replies import SLOW_SERVER
 from raft.sessions.requests import encode_command, redirectable, without_mark
 from raft.statemachine import RequestCompleted
-from tests.raft.sessions.support import answer, drain, failure, started, wait
+from tests.raft.sessions.support import answer, drain, failure, slowed, started, wait
 
 SLOW = NotLeader("a")
 SLOW.args = (f"{SLOW_SERVER}: its disk",)
@@ -214,15 +214,32 @@ def test_a_late_result_of_the_current_server_restarts_the_timer():
 
 def racing():
     """Return a client whose last result took 0.4 s, and the two copies of its next command."""
-    client, (earlier, first) = started(b"0", b"1")
-    answer(client, earlier, b"", 0.0)
-    answer(client, first, b"", 0.4)
+    client, first = slowed()
     (original,) = submit(client, 0.499)
     now, (copy,) = wait(client)
     assert now == pytest.approx(0.5)
     assert (original.server, original.data) == (first.server, copy.data)
     assert copy.server != original.server
     return client, original, copy
+
+
+@pytest.mark.parametrize(("now", "copies"), [(0.4, 0), (0.64, 0), (0.66, 1)])
+def test_a_new_client_sends_no_copy_soon_after_its_first_result(now, copies):
+    client, (first,) = started(b"1")
+    answer(client, first, b"", 0.4)
+    submit(client, now)
+
+    client.handle_timeout(now + 0.002)
+
+    assert len(drain(client)) == copies
+
+
+def test_a_new_client_that_is_redirected_races_at_once():
+    client, (first,) = started(b"1")
+
+    retry, copy = answer(client, first, SLOW, 0.01)
+
+    assert retry.server == first.server != copy.server
 
 
 def test_the_client_stays_at_the_winner_when_calls_to_the_loser_time_out():
@@ -328,9 +345,9 @@ def test_a_raced_command_moves_to_a_new_session_once_both_copies_are_refused(
 
 
 def test_a_copy_that_was_not_polled_is_withdrawn_when_the_session_expires():
-    client, (first,) = started(b"1")
-    answer(client, first, b"", 0.4)
+    client, _ = slowed()
     (original,) = submit(client, 0.499)
+    assert client.next_timeout() < 0.51
     client.handle_timeout(0.51)
 
     assert_moves_to_a_new_session(client, *answer(client, original, SessionExpired(7, 2), 0.6), 0.6)
@@ -399,12 +416,13 @@ def test_a_cancelled_command_is_not_raced():
 
 
 def test_a_stream_of_commands_does_not_postpone_a_race():
-    client, (first,) = started(b"1")
-    answer(client, first, b"", 0.4)
+    client, _ = slowed()
     (original,) = submit(client, 0.5)
     submit(client, 0.5009)
 
-    assert wait(client)[1][0].data == original.data
+    now, (copy,) = wait(client)
+
+    assert (now, copy.data) == (0.501, original.data)
 
 
 class BlockingDriver:
