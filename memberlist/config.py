@@ -149,10 +149,11 @@ class Config:
         verify_incoming: Whether a member that has encryption keys rejects unencrypted input.
         verify_outgoing: Whether a member that has encryption keys encrypts its output.
         compression: Whether to compress with LZW. If True, a packet is compressed only if that
-            makes the packet smaller, as in memberlist. A stream frame is compressed unless only the
-            uncompressed frame is within `frame_size_max` and `stream_decompressed_max`, or it is a
-            large state exchange that does not shrink. A member keeps its last large state exchange
-            in memory, and compresses only what has changed. Data that looks random is sent as is.
+            makes the packet smaller, as in memberlist. A stream frame is compressed, except for a
+            user's message that looks random, a large state exchange that does not shrink, and a
+            frame that is within `frame_size_max` and `stream_decompressed_max` only when it is
+            uncompressed. A member keeps its last large state exchange in memory, and compresses
+            only what has changed.
         compression_size_min: Minimum size of a packet to compress. This minimum does not apply to
             streams.
         allowed_networks: CIDR networks that member addresses received from peers must lie in; None

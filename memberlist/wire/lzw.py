@@ -45,12 +45,14 @@ def looks_random(data: bytes) -> bool:
     """Return whether `data` is too close to random for LZW to shorten it.
 
     Deflate compresses better than LZW, and is far faster than LZW in Python, so it makes the trial.
+    The trial needs all the data, because a sample of padded records can be random. It needs level
+    2, because level 1 of zlib-ng, which some Pythons use, hardly shortens hexadecimal text.
 
     >>> from random import Random
     >>> looks_random(Random(1).randbytes(1000)), looks_random(b"some text " * 100)
     (True, False)
     """
-    return len(data) >= 512 and len(zlib.compress(data, 1)) > 0.85 * len(data)
+    return len(data) >= 512 and len(zlib.compress(data, 2)) > 0.85 * len(data)
 
 
 def compress(data: bytes) -> bytes:

@@ -2,6 +2,7 @@
 
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from memberlist import (
     SendStream,
     UserStateReceived,
 )
+from memberlist.wire import codec
 from memberlist.wire.codec import encode_compressed
 from memberlist.wire.streams import encode_user_message
 from tests.memberlist.stream_vocabulary import KEY, Wire, accepts
@@ -24,6 +26,11 @@ LIMIT = 4096
 
 def noise(size: int) -> bytes:
     return random.Random(1).randbytes(size)
+
+
+def expanding(size: int) -> bytes:
+    """Return data that LZW enlarges, although it does not look random."""
+    return bytes(byte & 63 for byte in noise(size))
 
 
 def member(name: str, *, encrypted: bool, state: bytes = b"", **changes: Any) -> Memberlist:
@@ -54,7 +61,7 @@ def send(a: Memberlist, b: Memberlist, payload: bytes) -> tuple[bytes, bool, Any
 def test_a_message_that_compression_expands_beyond_the_limit_arrives(encrypted: bool) -> None:
     a, b = (member(name, encrypted=encrypted) for name in "ab")
 
-    assert send(a, b, noise(4000))[1:] == (True, MessageDelivered(2, "b"))
+    assert send(a, b, expanding(4000))[1:] == (True, MessageDelivered(2, "b"))
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -68,8 +75,45 @@ def test_user_state_that_compression_expands_beyond_the_limit_arrives(encrypted:
         assert [each.state for each in of(UserStateReceived, wire.events[name])] == [state]
 
 
+@pytest.mark.parametrize("reliable", [False, True])
+@pytest.mark.parametrize(
+    ("payload", "passes"), [(noise(1000), 0), (expanding(1000), 1)], ids=["random", "other"]
+)
+def test_only_a_payload_that_looks_random_skips_lzw(
+    payload: bytes, passes: int, reliable: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a, b = (member(name, encrypted=False) for name in "ab")
+    monkeypatch.setattr(codec, "compress", compress := Mock(wraps=codec.compress))
+
+    if reliable:
+        assert send(a, b, payload)[1]
+    else:
+        a.message("b", payload, 1.0)
+        assert len(drain(a)) == 1
+
+    assert compress.call_count == passes
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b"".join(noise(4096)[at : at + 256].ljust(2048, b"\0") for at in range(0, 4096, 256)),
+        bytes(range(256)) * 100,
+        noise(10_000).hex().encode(),
+    ],
+    ids=["padded records", "every byte equally often", "hexadecimal"],
+)
+def test_a_payload_that_is_only_partly_random_is_compressed(payload: bytes) -> None:
+    a, b = (member(name, encrypted=False, frame_size_max=1 << 20) for name in "ab")
+
+    frame, arrived, _ = send(a, b, payload)
+
+    assert arrived
+    assert len(frame) < 0.7 * len(payload)
+
+
 def test_a_frame_is_compressed_up_to_exactly_the_limit() -> None:
-    payload = bytes(byte & 63 for byte in noise(2000))  # LZW enlarges it, but still runs.
+    payload = expanding(2000)
     plain = encode_user_message(payload)
     compressed = encode_compressed(plain)
     size = len(compressed) - 1  # The limit excludes the type byte.
