@@ -257,7 +257,7 @@ class Queries:
         Complexity: O(nodes), or O(members) without `nodes`.
         """
         matches, table = compile_filters(filters), self._table
-        named = filter(is_active, filter(None, map(table.get, nodes)))
+        named = [entry for entry in map(table.get, nodes) if entry is not None and is_active(entry)]
 
         def is_selected(member: Member) -> bool:
             try:

@@ -18,6 +18,7 @@ from serfevents import (
 )
 from serfevents.wire.codec import decode_filter
 from serfevents.wire.messages import NodeFilter, Query, TagFilter
+from tests.raft.effort import calls_of
 from tests.serfevents.vocabulary import (
     OLD_VERSIONS,
     Sent,
@@ -120,6 +121,28 @@ def test_a_query_that_matches_the_local_member_is_not_sent_to_it() -> None:
 
     sent = [each.to for each in drain(a) if hasattr(each, "to")]
     assert sorted(sent) == ["b", "c"]
+
+
+def test_a_direct_query_reaches_each_named_member_once_if_it_is_active_and_matches() -> None:
+    a = machine("a")
+    for name, role in ("b", "web"), ("c", "db"), ("d", "web"), ("e", "web"):
+        joins(a, name, role=role)
+    a.member_left("d", 0.0)
+    drain(a)
+
+    a.query("load", b"", 0.0, nodes=iter("bbcdz"), tags={"role": "web"}, broadcast=False)
+
+    assert [each.to for each in drain(a)] == ["b"]
+
+
+def test_a_query_to_one_member_examines_no_other() -> None:
+    def cost(size: int) -> int:
+        a = machine("a", knows=map(str, range(size)))
+        return calls_of(lambda: a.query("load", b"", 0.0, nodes=["5"], broadcast=False))
+
+    cost(10)  # The filter is compiled once.
+
+    assert cost(200) < 1.2 * cost(10)
 
 
 def test_a_direct_query_is_limited_to_few_members() -> None:
