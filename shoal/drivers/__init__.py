@@ -11,8 +11,9 @@ which binds the sockets.
 # The internal modules: `retirement` completes `GossipDiscovery.retire`, `raft_common` serves
 # both Raft drivers, and `transports` both transports.
 
-from importlib import import_module
 from typing import TYPE_CHECKING
+
+from shoal.base.lazy_names import lazy_names
 
 if TYPE_CHECKING:
     from shoal.drivers.call_transport.transport import CallTransport
@@ -38,30 +39,19 @@ __all__ = [
     "TcpTransport",
 ]
 
+#: Raft is imported on first use, so that a program with gossip alone starts quickly.
 _HOMES = {
-    "CallTransport": "call_transport.transport",
-    "GossipDiscovery": "gossip_discovery",
-    "GroupStatus": "groups_driver.status",
-    "GroupsDriver": "groups_driver.driver",
-    "HostStatus": "groups_driver.status",
-    "RaftClient": "raft_client",
-    "RaftDriver": "raft_driver.driver",
-    "RequestError": "raft_common.errors",
-    "ServerStatus": "raft_driver.status",
-    "TcpTransport": "tcp_transport.transport",
+    "CallTransport": "shoal.drivers.call_transport.transport",
+    "GossipDiscovery": "shoal.drivers.gossip_discovery",
+    "GroupStatus": "shoal.drivers.groups_driver.status",
+    "GroupsDriver": "shoal.drivers.groups_driver.driver",
+    "HostStatus": "shoal.drivers.groups_driver.status",
+    "RaftClient": "shoal.drivers.raft_client",
+    "RaftDriver": "shoal.drivers.raft_driver.driver",
+    "RequestError": "shoal.drivers.raft_common.errors",
+    "ServerStatus": "shoal.drivers.raft_driver.status",
+    "TcpTransport": "shoal.drivers.tcp_transport.transport",
 }
 
-
-def _load(name: str) -> object:
-    """Load Raft on first use, so that a program with gossip alone starts quickly."""
-    if name not in _HOMES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load
+if not TYPE_CHECKING:
+    __getattr__, __dir__ = lazy_names(globals(), _HOMES)

@@ -16,8 +16,9 @@ manual is docs/how-to/testing.md.
 | patches/ | replacements for the standard library inside a simulation |
 """
 
-from importlib import import_module
 from typing import TYPE_CHECKING
+
+from shoal.base.lazy_names import lazy_names
 
 if TYPE_CHECKING:
     from shoal.testing.cluster import Cluster
@@ -42,27 +43,17 @@ __all__ = [
     "sometimes",
 ]
 
+#: These are imported on first use, so that the processes of `check_determinism` load no runtime.
 _HOMES = {
-    "Cluster": "cluster",
-    "check_determinism": "determinism.check",
-    "faults": "runner.decorator",
-    "sometimes": "runner.summary",
+    "CannotSimulate": "shoal.testing.errors",
+    "Cluster": "shoal.testing.cluster",
+    "NoFaultsWarning": "shoal.testing.errors",
+    "Stuck": "shoal.testing.errors",
+    "UncheckedConditionWarning": "shoal.testing.errors",
+    "check_determinism": "shoal.testing.determinism.check",
+    "faults": "shoal.testing.runner.decorator",
+    "sometimes": "shoal.testing.runner.summary",
 }
 
-
-def _load(name: str) -> object:
-    """Load on first use, so that the processes of `check_determinism` do not load the runtime."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = globals()[name] = getattr(
-        import_module(f"{__name__}.{_HOMES.get(name, 'errors')}"), name
-    )
-    return value
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
-
-
-if not TYPE_CHECKING:  # a type checker would otherwise accept any name
-    __getattr__ = _load
+if not TYPE_CHECKING:
+    __getattr__, __dir__ = lazy_names(globals(), _HOMES)
