@@ -23,6 +23,7 @@ from shoal.base.net.listeners import Acceptor
 from shoal.base.net.sockets import tcp_listeners
 from shoal.drivers.http.server.access.calls import Admit
 from shoal.drivers.http.server.availability import Availability
+from shoal.drivers.http.server.call_handlers import CallHandlers
 from shoal.drivers.http.server.connections import Connections, copy_file
 from shoal.drivers.http.server.routes import Routes
 from shoal.drivers.http.wire.bodies import RESULT_MAX
@@ -96,8 +97,11 @@ async def serve_clients(
         check_type(require_token, bool, "require_token")
     if admit is not None and (not callable(admit) or iscoroutinefunction(admit)):
         raise TypeError("admit must be a function that is not async")
-    own = Routes(server, availability, answer_max, log, require_token=require_token, admit=admit)
-    application = own.application()
+    handlers = CallHandlers(
+        server, availability, answer_max, log, require_token=require_token, admit=admit
+    )
+    payload_size_max = Internals(server).config.payload_size_max
+    application = Routes(handlers, availability, payload_size_max).application()
     if application.add_routes(routes):  # The signal costs each response some time.
         application.on_response_prepare.append(copy_file)
     runner = web.AppRunner(
