@@ -36,13 +36,17 @@ def increment(state: State, command: Increment) -> PutOk | Refusal:
     refusal = first_refusal(
         key_fault(key), number_fault("by", command.by, -INTEGER_MAX - 1, INTEGER_MAX)
     )
-    if refusal is None:
-        refusal = first_refusal(state.denied("get", key), state.denied("put", key))
     if refusal is not None:
         return refusal
     old = state.tree.records.get(key)
     try:
         value = added(None if old is None else old[VALUE], command.by)
     except ValueError as error:
-        return Malformed("value", str(error))
-    return put(state, Put(key, value))
+        result: PutOk | Refusal = Malformed("value", str(error))
+    else:
+        result = put(state, Put(key, value))
+        if type(result) is PutOk:  # It had the permission to write, which includes that to read.
+            return result
+    # A denial takes precedence, because another refusal can reveal the value.
+    refusal = first_refusal(state.denied("get", key), state.denied("put", key))
+    return result if refusal is None else refusal

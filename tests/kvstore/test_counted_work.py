@@ -1,11 +1,27 @@
 """The work that small commands do, counted as calls of Python functions."""
 
 import sys
+from functools import partial
+from random import Random
 
 import pytest
 
-from kvstore import Count, Delete, Keys, Put, Range, SessionOpen, SessionRenew, Store, Txn, seconds
+import kvstore as kv
+from kvstore import (
+    Count,
+    Delete,
+    Keys,
+    Put,
+    Range,
+    SessionOpen,
+    SessionRenew,
+    Store,
+    Txn,
+    replica_access,
+    seconds,
+)
 from kvstore.durations import Milliseconds
+from tests.kvstore.replicas import at_level
 
 
 def calls_of(function):
@@ -86,3 +102,72 @@ def test_a_digest_hashes_only_the_ttls_and_sessions_that_changed():
         return calls_of(store.digest).count("_plain")  # once for each row
 
     assert 0 < hashes(200) == hashes(20)
+
+
+@pytest.mark.parametrize("read", [kv.Get("absent"), Range("empty/"), Count("user:")])
+def test_a_read_does_not_search_the_changes_of_hidden_keys_again(read):
+    def cost(changes):
+        store = Store(kv.Config(feature_level=5))
+        store.apply(Put("visible"))
+        for number in range(changes):
+            store.apply(Put("\0hidden", b"%d" % number))
+        first = store.query(read)
+        store.apply(Delete("\0hidden"))
+        calls = calls_of(lambda: store.query(read))
+        assert store.query(read).index == first.index <= 1
+        return len(calls)
+
+    assert cost(200) == cost(2)
+
+
+@pytest.mark.parametrize("pause", [2, 5])
+def test_the_index_of_a_read_does_not_depend_on_earlier_reads(pause):
+    random, store, commands = Random(pause), Store(kv.Config(feature_level=5)), []
+
+    for number in range(1, 61):
+        key = random.choice(["a", "\0a", "\0b", "\0c", "\1"])
+        compact = kv.Compact(max(0, store.revision - random.randrange(3)))
+        commands.append(random.choice([Put(key, b"%d" % number)] * 3 + [Delete(key), compact]))
+        store.apply(commands[-1])
+        if number % pause == 0:
+            unread = Store(store.config)
+            for command in commands:
+                unread.apply(command)
+            assert store.query(Range("z")).index == unread.query(Range("z")).index
+
+
+def with_token():
+    rules = kv.parse_rules('key_prefix "a/" { policy = "write" }')
+    replica = at_level(5, kv.SetToken(kv.Token("team", kv.hash_secret("secret"), rules=rules)))
+    return replica, replica.store.acl.credential("secret")
+
+
+@pytest.mark.parametrize(
+    ("command", "checks"),
+    [
+        (kv.Get("a/1"), 1),
+        (Put("a/1"), 1),
+        (kv.Increment("a/1"), 1),
+        (Txn(then=(kv.Get("a/1"), kv.Get("a/2"))), 2),
+    ],
+)
+def test_a_command_verifies_its_credential_once_and_checks_each_key_once(command, checks):
+    replica, credential = with_token()
+    runs = (
+        [replica.write] if type(command) in {Put, kv.Increment} else [replica.write, replica.read]
+    )
+
+    for run in runs:
+        calls = calls_of(partial(run, command, actor=credential))
+
+        assert (calls.count("proves"), calls.count("allows_key")) == (1, checks)
+        assert "secret_digest" not in calls
+
+
+def test_identifying_a_client_hashes_its_secret_once_and_needs_no_rules():
+    replica, _ = with_token()
+
+    calls = calls_of(lambda: replica_access.identify(replica, "secret"))
+
+    assert (calls.count("secret_digest"), calls.count("proves")) == (1, 1)
+    assert not {"authorizer", "check_text"} & set(calls)

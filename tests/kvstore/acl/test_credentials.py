@@ -85,6 +85,26 @@ def test_an_invalid_credential_has_no_permission(end):
     assert replica_access.identify(replica, "team's") is None
 
 
+@pytest.mark.parametrize("command", [kv.Put("a/x"), kv.Get("a/x"), kv.Put("r/x")])
+def test_the_next_command_inherits_no_permission_from_a_credential(command):
+    replica = shared(mode=kv.AclMode.DENY)
+
+    for run in replica.read, replica.write:
+        run(command, actor=ADMIN)
+        assert replica.write(kv.Put("a/x")).code == "denied"
+        assert replica.write(kv.Put("a/x"), actor="reader").code == "denied"
+
+
+@pytest.mark.parametrize("value", [None, b"1", b"text"])
+@pytest.mark.parametrize(("key", "operation"), [("r/x", "put"), ("b/x", "get")])
+def test_a_denied_increment_neither_changes_nor_reveals_the_value(key, operation, value):
+    replica = shared(*[kv.Put(key, value)] * (value is not None))
+    before = replica.store.get(key)
+
+    assert replica.write(kv.Increment(key), actor=TEAM).operation == operation
+    assert replica.store.get(key) == before
+
+
 @pytest.mark.parametrize("mode", kv.AclMode)
 def test_a_credential_has_its_rules_in_every_mode(mode):
     replica = shared(mode=mode)
@@ -125,12 +145,13 @@ def test_a_damaged_credential_runs_nothing(actor):
     assert shared().write(msgpack.packb((1, 1, None, actor, "b/x"))).code == "unsupported"
 
 
+@pytest.mark.parametrize("now", [None, 7])
 @pytest.mark.parametrize("actor", [None, "admin"])
 @pytest.mark.parametrize("command", [kv.Noop(), kv.Txn(then=(kv.Put("a", bytes(5000)),))])
-def test_a_server_replaces_the_actor_of_encoded_bytes(command, actor):
-    stamped, named = with_credential(kv.encode_command(command, now=7, actor=actor), TEAM)
+def test_a_server_replaces_the_actor_of_encoded_bytes(command, actor, now):
+    stamped, named = with_credential(kv.encode_command(command, now=now, actor=actor), TEAM)
 
-    assert (stamped, named) == (kv.encode_command(command, now=7, actor=TEAM), actor)
+    assert (stamped, named) == (kv.encode_command(command, now=now, actor=TEAM), actor)
 
 
 @pytest.mark.parametrize(
@@ -139,6 +160,7 @@ def test_a_server_replaces_the_actor_of_encoded_bytes(command, actor):
         b"",
         b"\xc1ext",
         b"\x94\x01\x01",
+        b"\x93\x01\x01\xc0\xc0",
         *map(msgpack.packb, [(1, 1, None), (2, 1, None, None), (1, 1, (), None)]),
         msgpack.packb((1, 1, None, "long" * 500)),
     ],
@@ -383,7 +405,11 @@ def test_a_server_learns_what_the_store_would_decide():
     assert replica_access.identify(replica, "team's") == TEAM
     assert replica_access.identify(at_level(4, token("team")), "team's") is None
     assert [replica_access.may_write(replica, it) for it in actors] == [True, True, False, False]
-    assert allowed(replica_access.operation_refusal, "snapshot") == [True, False, False, False]
+    administers = [
+        replica_access.has_permission(replica, it, "acl", kv.Level.WRITE) for it in actors
+    ]
+    assert administers == [True, False, False, False]
+    assert [replica_access.is_valid(replica, it) for it in actors] == [True, True, True, False]
     assert allowed(replica_access.read_refusal, "r/", "r0") == [True, True, True, False]
     assert allowed(replica_access.read_refusal, "b", "b") == [True, True, True, False]
     assert allowed(replica_access.read_refusal, OWN, f"{OWN}9") == [True, True, False, False]

@@ -31,7 +31,8 @@ def for_store(data: bytes, credential: Credential | None) -> bytes:
         data, named = with_credential(data, credential)
     except DecodeError:
         raise Denial("this is no command of the store") from None
-    check_actor(credential, named)
+    if named is not None:
+        check_actor(credential, named)
     return data
 
 

@@ -43,17 +43,17 @@ class SessionKeys:
 
     def key_of(self, credential: Credential) -> bytes:
         """Return a token's own key, or raise `NoKey`."""
-        if (token := self._identities.acl.tokens.get(SERVERS)) is None:
+        if (token := self._identities.token(SERVERS)) is None:
             raise NoKey
         return token.secret.encode() + credential.digest
 
     async def create(self) -> None:
         """If two servers do this at once, the sessions under the first key seem to expire."""
         async with self._creating:
-            if SERVERS not in self._identities.acl.tokens:
+            if self._identities.token(SERVERS) is None:
                 token = Token(SERVERS, hash_secret(new_secret()))
                 reason = await add_token(self._server, self._replica, token)
-                if reason and SERVERS not in self._identities.acl.tokens:
+                if reason and self._identities.token(SERVERS) is None:
                     raise NoKey(reason)
 
 
