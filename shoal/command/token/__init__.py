@@ -1,4 +1,4 @@
-"""`shoal token`: create, list and revoke the access tokens of `https://` clients."""
+"""`shoal token`: create, change, list and revoke the access tokens of `https://` clients."""
 
 from shoal.command.token.parser import main
 

@@ -27,9 +27,9 @@ def main(arguments: Sequence[str], program: str) -> int:
             parser.error("access tokens need an https:// URL: pass --at, or set $SHOAL_AT")
         try:
             options.credentials = read_credentials(options)
-            from shoal.command.token.actions import prepare  # noqa: PLC0415 - `--help` stays fast
+            from shoal.command.token.actions import run  # noqa: PLC0415 - `--help` stays fast
 
-            return prepare(name, options)()
+            return run(name, options)
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
@@ -44,7 +44,7 @@ def _parser(name: str, program: str) -> Parser:
         add("name", type=utf8, metavar="NAME", help="the token's public name")
     if name == "set":
         about = "create the token if it is missing, with this secret; - for standard input"
-        add("--secret-file", type=argparse.FileType("rb"), metavar="FILE", help=about)
+        add("--secret-file", metavar="FILE", help=about)
     if name in ("create", "set"):
         for flag, verb in ("write", "use"), ("read", "observe"):
             about = f"it may {flag} the keys, and {verb} the recipes, under PREFIX (repeatable)"
@@ -52,7 +52,8 @@ def _parser(name: str, program: str) -> Parser:
         about = "it may write the one key NAME, and use the lock with that name (repeatable)"
         add("--write-name", type=utf8, action="append", default=[], metavar="NAME", help=about)
         add("--read-all", action="store_true", help="it may read every key")
-        add("--monitor", action="store_true", help="it may run `store status`")
+        about = "it may run `store status` and `quota list`"
+        add("--monitor", action="store_true", help=about)
         add("--ttl", type=seconds, metavar="SECONDS", help="it expires after this time")
         add("--admin", action="store_true", help="it may do everything")
         about = "confirm that the store's first token shuts out the clients that have none"
