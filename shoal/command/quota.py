@@ -27,7 +27,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         if not is_http(options.at):
             parser.error("quotas need an https:// URL: pass --at, or set $SHOAL_AT")
         if name == "set" and options.bytes is options.keys is None:
-            parser.error("pass --bytes, --keys or both")
+            parser.error("pass --bytes, --keys or both; `shoal quota drop` removes a quota")
         if name == "set" and options.store and options.bytes is None:
             parser.error("the store's limit in bytes protects the servers' memory: pass --bytes")
         if name == "set" and not (options.store or options.prefix.endswith("/")):
@@ -47,8 +47,8 @@ def _parser(name: str, program: str) -> Parser:
         target = parser.add_mutually_exclusive_group(required=True)
         target.add_argument("prefix", type=_prefix, nargs="?", metavar="PREFIX", help="the keys")
         target.add_argument("--store", action="store_true", help="the whole store, instead")
-        parser.add_argument("--bytes", type=byte_size, metavar="SIZE", help="such as 64MiB")
-        parser.add_argument("--keys", type=natural, metavar="N", help="the number of keys")
+        parser.add_argument("--bytes", type=_size, metavar="SIZE", help="such as 64MiB")
+        parser.add_argument("--keys", type=_keys, metavar="N", help="the number of keys")
     elif name == "drop":
         parser.add_argument("prefix", type=_prefix, metavar="PREFIX", help="as `list` shows it")
     add_cluster(parser, "https:// or http://")
@@ -59,3 +59,19 @@ def _prefix(text: str) -> str:
     if not text:  # An unset variable would mean the whole store.
         raise argparse.ArgumentTypeError("the prefix is empty")
     return utf8(text)
+
+
+def _size(text: str) -> int:
+    if (size := byte_size(text)) >= 1 << 63:
+        raise argparse.ArgumentTypeError(f"{text} is too large")
+    return _not_zero(size)
+
+
+def _keys(text: str) -> int:
+    return _not_zero(natural(text))
+
+
+def _not_zero(limit: int) -> int:
+    if limit == 0:  # Many programs take it for no limit.
+        raise argparse.ArgumentTypeError("0 would refuse every write: for no limit, omit the flag")
+    return limit

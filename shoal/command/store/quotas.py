@@ -3,66 +3,108 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
+import sys
 from contextlib import suppress
-from typing import Any
 
 from kvstore.commands import DropQuota, SetQuota
 from kvstore.results import Ok
 from shoal.base.parsing.text import printable
 from shoal.base.process.arguments import Parser
-from shoal.base.process.run import run
+from shoal.base.process.run import report_if_slow, run
 from shoal.base.process.terminal import table
 from shoal.command.flags import read_credentials
-from shoal.command.kv.actions import with_store
 from shoal.command.store.https_status import open_servers
 from shoal.command.store.servers import Failed, Servers
 from shoal.coordination.backends.backend import expect
-from shoal.drivers.raft_driver.store import share
+from shoal.drivers.raft_driver.store import Usage, share
 from shoal.errors import Refused
-from shoal.remote.client import Client
+from shoal.remote.client import Client, connect
 
 
 def run_command(name: str, parser: Parser, options: argparse.Namespace) -> int:
     servers = open_servers(parser, options)
-
-    async def change(store: Client, _: argparse.Namespace) -> int:
-        prefix = options.prefix or ""
-        if name == "set":
-            expect(await store.execute(SetQuota(prefix, options.keys, options.bytes)), Ok)
-            with suppress(Refused):  # The row reveals a limit that is below the use.
-                await _list(servers, prefix)
-        elif (found := await _quotas(servers)) is None or prefix in found:
-            expect(await store.execute(DropQuota(prefix)), Ok)
-        else:
-            raise Refused(f"there is no quota on {prefix!r}")
-        return 0
-
-    options.credentials = read_credentials(options)
-    return run(_list(servers)) if name == "list" else with_store(change, options)()
+    if name == "list":
+        return run(_list(servers))
+    store = connect(options.at, timeout=options.timeout, **read_credentials(options))
+    if name == "drop":
+        return run(_drop(servers, store, options.prefix))
+    return run(_set(servers, store, SetQuota(options.prefix or "", options.keys, options.bytes)))
 
 
-async def _list(servers: Servers, only: str | None = None) -> int:
+async def _list(servers: Servers) -> int:
     if (found := await _quotas(servers)) is None:
-        raise Refused("the server runs Shoal 4.0.0, which cannot list its quotas")
-    rows = []
-    for prefix, usage in sorted(it for it in found.items() if only in (None, it[0])):
-        numbers = ("-" if it is None else it for it in (*usage["bytes"], *usage["keys"]))
-        rows.append([printable(prefix) or "(store)", *numbers, f"{share(usage):.0%}"])
-    print(table(("prefix", "bytes", "max bytes", "keys", "max keys", "used"), rows))
+        raise Refused("the servers that answer run Shoal 4.0.0, which cannot list its quotas")
+    _print(found)
     return 0
 
 
-async def _quotas(servers: Servers) -> dict[str, Any] | None:
-    """Return the current quotas, or None if only servers of 4.0.0 answer."""
+async def _set(servers: Servers, store: Client, command: SetQuota) -> int:
+    await _execute(store, command)
+    with suppress(Refused):  # The quota is set, even if no server can show it.
+        if usage := (await _quotas(servers) or {}).get(command.prefix):
+            _print({command.prefix: usage})
+            if share(usage) >= 1:
+                print("warning: the quota is full, so writes that add data fail", file=sys.stderr)
+    return 0
+
+
+async def _drop(servers: Servers, store: Client, prefix: str) -> int:
+    if (found := await _quotas(servers)) is not None and prefix not in found:
+        raise Refused(f"there is no quota on {prefix!r}")
+    await _execute(store, DropQuota(prefix))
+    return 0
+
+
+async def _execute(store: Client, command: SetQuota | DropQuota) -> None:
+    with report_if_slow("waiting for the store"):
+        async with store:
+            expect(await store.execute(command), Ok)
+
+
+def _print(quotas: dict[str, Usage]) -> None:
+    rows = []
+    for prefix, usage in sorted(quotas.items()):
+        numbers = ("-" if it is None else it for it in (*usage["bytes"], *usage["keys"]))
+        rows.append([printable(prefix) or "(store)", *numbers, f"{share(usage):.0%}"])
+    print(table(("prefix", "bytes", "max bytes", "keys", "max keys", "used"), rows))
+
+
+async def _quotas(servers: Servers) -> dict[str, Usage] | None:
+    """Return the first list that a server sends, or None if only servers of 4.0.0 answer."""
     failures = []
-    for address in servers.addresses:
+
+    async def ask(address: str) -> dict[str, Usage] | None:
         try:
             async with servers.get(address, "/status?quotas") as response:
-                if "quotas" in (answer := json.loads(await response.read())):
-                    return dict(answer["quotas"])
-        except (Failed, ValueError) as error:
+                return _decode(await response.read())
+        except Failed as error:
             failures.append(f"{address}: {error}")
-    if len(failures) == len(servers.addresses):
-        raise Refused(f"no server has listed the quotas: {'; '.join(failures)}")
+            return None
+
+    asking = [asyncio.create_task(ask(address)) for address in servers.addresses]
+    try:
+        with report_if_slow("waiting for the servers"):
+            for answer in asyncio.as_completed(asking):
+                if (found := await answer) is not None:
+                    return found
+    finally:
+        for task in asking:
+            task.cancel()
+        await asyncio.wait(asking)
+    if len(failures) == len(asking):
+        raise Refused(f"no server has listed the quotas: {'; '.join(sorted(failures))}")
     return None
+
+
+def _decode(body: bytes) -> dict[str, Usage] | None:
+    try:
+        if (found := json.loads(body).get("quotas")) is None:
+            return None
+        quotas = {key: {"bytes": it["bytes"], "keys": it["keys"]} for key, it in found.items()}
+        for usage in quotas.values():
+            share(usage)
+    except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
+        raise Failed("the response is not a list of quotas") from None
+    return quotas
