@@ -1,6 +1,7 @@
 """A revoked holder gets the margin for its cleanup, and no more."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -36,3 +37,15 @@ def test_the_next_holder_follows_the_cleanup_or_the_margin(cleanup, revokers_ttl
         assert 'shoal_holds_lost_total{kind="lock"} 1\n' in one.metrics()
 
     test()
+
+
+@on_followers()
+async def test_a_holder_that_blocks_a_coordinators_loop_knows_within_its_ttl(one, two):
+    await (lock := one.lock("job", ttl=8)).acquire()
+    lock._last._monitor.cancel()  # The revoker shares the loop, so that cannot be blocked yet.
+    await two.lock("job", ttl=1).revoke()
+    assert lock.is_held
+
+    time.sleep(8)  # noqa: ASYNC251
+
+    assert not lock.is_held

@@ -347,7 +347,7 @@ async def test_a_replaced_cluster_is_dialled_slowly_and_named():
 async def test_a_move_is_reported_once_and_ends_the_polls_at_the_old_cluster():
     def on_move():
         moves.append(1)
-        client.leave_other_clusters()
+        client.streams.leave_other_clusters()
 
     moves, clusters = [], Clusters()
     async with AsyncExitStack() as stack:
@@ -360,7 +360,7 @@ async def test_a_move_is_reported_once_and_ends_the_polls_at_the_old_cluster():
         await client.query(READ)
         poll = asyncio.create_task(client.changes(POLL, 60))
         await until(lambda: gauge(old.servers["a"], "client_polls"))
-        assert (clusters.moves, client.is_swept) == (0, False)
+        assert (clusters.moves, client.streams.is_swept) == (0, False)
         link.target = port
         await other.submit(COUNT)
         assert (clusters.moves, moves) == (1, [1])
