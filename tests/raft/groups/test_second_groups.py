@@ -2,6 +2,8 @@
 
 import pytest
 
+from raft.groups.identity import Fence
+from raft.groups.removal.fences import Fenced
 from tests.raft.groups.support import Hosts
 
 ABC = ["a", "b", "c"]
@@ -31,6 +33,16 @@ def test_a_longer_list_fails_and_names_the_host_with_the_data():
 
     assert list(hosts.replicas("g")) == ["a"]
     assert hosts.do("a", "query", b"") == [b"first"]
+
+
+@pytest.mark.parametrize(("successor", "generation"), [("", 1), ("other", 1), ("other", 2)])
+def test_a_fenced_replica_is_to_be_saved_before_it_is_dropped(successor, generation):
+    fence = Fence("subject", generation, successor, ("a",))
+
+    before, drop, _ = str(Fenced.by(fence, 1)).partition("`drop`")
+
+    assert drop
+    assert "first save" in before
 
 
 def test_the_second_group_stays_stopped_until_the_first_grows_in_its_place():
