@@ -104,6 +104,8 @@ from serfevents.outputs import (
 from serfevents.queries import default_query_timeout
 from serfevents.records import Address, Recovered
 from serfevents.serfevents import SerfEvents
+from serfevents.snapshots.reader import Restored, SnapshotReader
+from serfevents.snapshots.snapshot import Snapshot
 from serfevents.stats import Stats
 from serfevents.status import Status
 from serfevents.tags import decode_tags, encode_tags
@@ -140,6 +142,7 @@ __all__ = [
     "Recovered",
     "Rejoin",
     "Remember",
+    "Restored",
     "Rotation",
     "RotationAdvanced",
     "RotationRunning",
@@ -147,6 +150,8 @@ __all__ = [
     "SendReply",
     "SerfEvents",
     "SerfEventsError",
+    "Snapshot",
+    "SnapshotReader",
     "Stage",
     "Stats",
     "Status",

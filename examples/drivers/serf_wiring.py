@@ -3,9 +3,10 @@
     python serf_wiring.py
 
 The layer here is `memberlist`, on a transport that addresses members by name. For that pair,
-`shoal.SerfAgent` is ready-made, and adds encryption keys, coordinates and the snapshot file.
+`shoal.SerfAgent` is ready-made, and adds coordinates and Serf's snapshot file.
 """
 
+import os
 from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -16,15 +17,45 @@ import serfevents as se
 
 
 class Member:
-    """Pass network messages to `layer` and commands to `serf`, and then call `pump`."""
+    """Pass network messages to `layer` and commands to `serf`, and then call `pump`.
 
-    def __init__(self, name: str, rng: Random, now: float) -> None:
-        self.serf = serf = se.SerfEvents(name, None, rng=rng, now=now)
+    `disk` stands for durable storage. A member that restarts with it has its latest keys, and
+    rejoins its cluster. `key` encrypts the gossip until the cluster replaces it.
+    """
+
+    def __init__(
+        self, name: str, rng: Random, now: float, disk: dict[str, bytes], key: bytes | None = None
+    ) -> None:
+        self.disk = disk
+        reader = se.SnapshotReader()
+        reader.receive(saved := disk.get("snapshot", b""))
+        restored = reader.restored()
+        disk["snapshot"] = saved[: restored.end]  # A crash may have left half a line.
+        self.snapshot = se.Snapshot(restored)
+        keys = [bytes.fromhex(each) for each in disk.get("keys", b"").decode().split()]
+        self.keyring = keyring = ml.Keyring(keys, primary=None if keys else key)
+        self.serf = serf = se.SerfEvents(
+            name,
+            None,
+            se.Config(snapshot=True),
+            rng=rng,
+            now=now,
+            keys=(lambda: keyring.keys) if keyring else None,
+            recovered=restored.recovered,
+        )
         config = ml.Config.lan(app_versions=(2, 5, 5))  # Serf's, as in `SerfAgent.CONFIG`
         self.layer = ml.Memberlist(
-            name, None, config, rng=rng, now=now, meta=serf.meta, user_state=serf.state
+            name,
+            None,
+            config,
+            rng=rng,
+            now=now,
+            meta=serf.meta,
+            user_state=serf.state,
+            keyring=keyring,
         )
         self.broadcasts: dict[int, int] = {}  # Serf's number by the layer's number
+        self.rejoins: dict[int, se.Rejoin] = {}  # the members to try if the layer's join fails
 
     def join(self, seeds: Sequence[str], now: float) -> None:
         """Join a cluster without receiving its earlier events."""
@@ -76,6 +107,10 @@ class Member:
                 self.serf.member_left(node.name, now)
             case ml.NameConflict(existing, other):
                 self.serf.name_conflict(existing.name, other.address, now)
+            case ml.JoinFinished(number, contacted) if number in self.rejoins:
+                others = self.rejoins.pop(number)
+                if not contacted and others.addresses:
+                    self.rejoin(others, now)
             case ml.JoinFinished(_, contacted):
                 self.serf.join_ended(contacted, now)
             case ml.BroadcastFinished(number):
@@ -83,7 +118,7 @@ class Member:
             case ml.MemberlistLeft():
                 self.serf.membership_left(now)
 
-    def carry_out(self, effect: se.Effect, now: float) -> None:
+    def carry_out(self, effect: se.Effect, now: float) -> None:  # noqa: C901
         """Do what Serf asks of the layer."""
         match effect:
             case se.Broadcast(number, payload, _, key):
@@ -103,6 +138,36 @@ class Member:
                 self.layer.look_for(name, address, now)
             case se.LeaveMembership():
                 self.layer.leave(now, timeout=self.serf.config.broadcast_timeout)
+            case se.ChangeKeyring():
+                self.change_keyring(effect, now)
+            case se.Rejoin():
+                self.rejoin(effect, now)
+            case se.Remember(record):
+                self.disk["snapshot"] += self.snapshot.append(record)
+                if self.snapshot.is_large:
+                    self.disk["snapshot"] = self.snapshot.compacted()
+                    self.snapshot.replaced()
+
+    def change_keyring(self, wanted: se.ChangeKeyring, now: float) -> None:
+        """Change the keys, and save them before the member that has asked is told."""
+        changes = {
+            se.KeyChange.INSTALL: self.keyring.add,
+            se.KeyChange.USE: self.keyring.use,
+            se.KeyChange.REMOVE: self.keyring.remove,
+        }
+        try:
+            changes[wanted.change](wanted.key)
+            self.disk["keys"] = " ".join(key.hex() for key in self.keyring.keys).encode()
+        except (ml.KeyringError, ValueError, OSError) as error:
+            self.serf.keyring_changed(wanted.number, now, error=str(error))
+        else:
+            self.serf.keyring_changed(wanted.number, now)
+
+    def rejoin(self, known: se.Rejoin, now: float) -> None:
+        """Contact the first of the members from before the restart."""
+        with suppress(ml.MemberlistError):  # This member is leaving again.
+            number = self.layer.join(known.addresses[:1], now, names=known.names[:1])
+            self.rejoins[number] = se.Rejoin(known.addresses[1:], known.names[1:])
 
 
 def run(members: dict[str, Member], start: float, end: float) -> Iterator[tuple[str, object]]:
@@ -118,7 +183,8 @@ def run(members: dict[str, Member], start: float, end: float) -> Iterator[tuple[
 
 if __name__ == "__main__":
     ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter).parse_args()
-    members = {name: Member(name, Random(name), 0.0) for name in ("web", "db")}
+    key = os.urandom(32)
+    members = {name: Member(name, Random(name), 0.0, {}, key) for name in ("web", "db")}
     members["web"].join(["db"], 0.0)
     events = list(run(members, 0.0, 1.0))
     members["web"].serf.fire("deploy", b"v2", 1.0)
