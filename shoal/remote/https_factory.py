@@ -7,15 +7,20 @@ from shoal.remote.base import Options, RemoteStore, needs_extra
 from shoal.remote.url import FOR_ETCD, Url
 
 
+def check_credentials(url: Url, tls: object, *others: object) -> None:
+    """Raise `ValueError` unless `tls` suits the scheme, and no key, user or password is given."""
+    advice = FOR_ETCD[url.scheme]
+    if any(each is not None for each in (*others, url.user)):
+        raise ValueError(f"{url.scheme}:// takes no key, user or password; {advice}")
+    if url.scheme == "https" and tls is None:
+        raise ValueError(f"https:// needs tls=(ca, certificate, private_key); {advice}")
+    if url.scheme == "http" and tls is not None:
+        raise ValueError(f"TLS needs the scheme https://, but the URL is {url}; {advice}")
+
+
 def make_store(url: Url, options: Options) -> RemoteStore:
     """Return an unopened backend."""
-    advice = FOR_ETCD[url.scheme]
-    if (options.key, options.user, options.password, url.user) != (None,) * 4:
-        raise ValueError(f"{url.scheme}:// takes no key, user or password; {advice}")
-    if url.scheme == "https" and options.tls is None:
-        raise ValueError(f"https:// needs tls=(ca, certificate, private_key); {advice}")
-    if url.scheme == "http" and options.tls is not None:
-        raise ValueError(f"tls= needs the scheme https://, but the URL is {url}; {advice}")
+    check_credentials(url, options.tls, options.key, options.user, options.password)
     with needs_extra(f"{url.scheme}://", "http"):
         return backend.core(HttpsFactory)().create(url, options)
 

@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
+from shoal.base.process.redaction import refuse_secret
+
 SCHEMES: Final = ("postgresql", "postgres")
 
 DEFAULT_SCHEMA: Final = "shoal"
@@ -53,6 +55,7 @@ def parse(rest: str) -> PostgresqlUrl:
             "invalid PostgreSQL URL: a port must be a number, and special characters in the user, "
             "the password and the database must be percent-encoded (%40 for @, %2F for /)"
         )
+    refuse_secret(location)
     parameters = list(filter(None, query.split("&")))
     pairs = (each.partition("=") for each in parameters)
     quotable = (location, *(value for name, _, value in pairs if not name.endswith("password")))

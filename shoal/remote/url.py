@@ -6,11 +6,13 @@ Either every host has a port, or none.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from memberlist.node import Address, parse_address
+from memberlist.node import Address, is_ip, parse_address
 from shoal.base.net.addresses import format_address
+from shoal.base.process.redaction import redact, refuse_secret
 from shoal.remote import postgresql_url as postgresql
 
 #: The default port of each scheme.
@@ -20,7 +22,14 @@ PORTS: Final = {"https": 443, "http": 80, "shoal": 7946, "etcd": 2379, "etcds": 
 FOR_ETCD: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS, write etcds://"}
 
 _SCHEMES: Final = "the URL must begin with https://, shoal://, etcd://, etcds:// or postgresql://"
-_NO_QUERY: Final = "expected HOST or HOST:PORT, with no query string or fragment"
+_EXPECTED: Final = (
+    "expected HOST or HOST:PORT, with a port from 1 to 65535, and no query string, fragment or path"
+)
+
+#: A host, with its port if that is a number.
+_HOST: Final = r"(?:\[[\da-fA-F:.]+\]|[\w.-]+)(?::\d{1,5}(?![\w-]))?"
+#: The beginning of a list of hosts, as far as it is well-formed.
+_HOSTS: Final = re.compile(rf"(?:{_HOST}(?:,{_HOST})*)?")
 
 # `(?!)` never matches. It avoids a bug in `*+` before Python 3.11.5 (python/cpython#100061).
 #: The hosts and the path. Each host may repeat the scheme, and may end with a slash.
@@ -64,21 +73,17 @@ def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
         return postgresql.parse(rest)
     if scheme not in PORTS:
         raise ValueError(f"{shown!r} has {'an unknown' if scheme else 'no'} scheme: {_SCHEMES}")
+    refuse_secret(hosts)
     path = ""
     if scheme in {"etcd", "etcds"} and (found := _PATH.fullmatch(hosts)):
         hosts, path = found[1], unquote(found[2], errors="surrogateescape")
     addresses, have_ports = [], set()
     for part in hosts.split(","):
         host = re.sub(f"(?i)^{scheme}://", "", part.strip()).removesuffix("/")
-        try:
-            if not re.fullmatch(r"[\w.:%\[\]-]+", host):
-                raise ValueError(f"expected HOST or HOST:PORT, not {host!r}")  # noqa: TRY301
-            addresses.append(address := parse_address(host, PORTS[scheme]))
-            have_ports.add(address == parse_address(host, PORTS[scheme] + 1))
-        except ValueError as error:
-            # The reason quotes the host, which may be a part of a query or connection string.
-            reason = _NO_QUERY if re.search("[?#=]", rest) else error
-            raise ValueError(f"invalid URL {shown!r}: {reason}") from None
+        if (address := _read_host(host, PORTS[scheme])) is None:
+            raise ValueError(f"invalid URL {shown!r}: {_EXPECTED}")
+        addresses.append(address)
+        have_ports.add(address == _read_host(host, PORTS[scheme] + 1))
     if len(have_ports) > 1:  # `a,b,c:7103` looks as if the port applied to all.
         raise ValueError(f"invalid URL {shown!r}: give every host a port, or none")
     user, colon, password = credentials.partition(":")
@@ -91,17 +96,30 @@ def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
     )
 
 
-def _redact(text: str) -> str:
-    """Return a possibly invalid URL without its credentials, query string and fragment.
+def _read_host(text: str, port: int) -> Address | None:
+    """Return None for an invalid host. The error of `parse_address` could quote a secret."""
+    if re.fullmatch(r"[\w.:%\[\]-]+", text):
+        with suppress(ValueError):
+            host, port = parse_address(text, port)
+            if ":" not in host or is_ip(host.partition("%")[0]):
+                return host, port
+    return None
 
-    >>> _redact("http://root:secret@db1/v3?token=secret")
-    'http://db1/v3?...'
+
+def _redact(text: str) -> str:
+    """Return only the scheme, the hosts and the ports of a possibly invalid URL.
+
+    >>> _redact("http://root:secret@db1/v3?token=secret"), _redact("http://root:secret")
+    ('http://db1/...', 'http://root:...')
     """
     match = re.match(r"[\w+.-]*://", text)
     scheme = match[0] if match else ""
-    credentials, _, hosts = text.removeprefix(scheme).rpartition("@")
-    if re.search("[?#]", credentials) or re.search(r"(?i)^[^?#]*password\s*=", text):
-        # The password contains "?" or "#", the query string contains "@", or the text is in
-        # libpq's keyword format.
-        return f"{scheme}..."
-    return scheme + re.sub(r"(?s)([?#]).*", r"\1...", hosts)
+    credentials, _, rest = text.removeprefix(scheme).rpartition("@")
+    if re.search("[/?#]", credentials) or re.search(r"(?i)^[^?#]*password\s*=", text):
+        # The "@" may belong to the path or the query string, or the text is in libpq's keyword
+        # format.
+        return redact(f"{scheme}...")
+    hosts = _HOSTS.match(rest)
+    assert hosts is not None
+    kept = rest[: hosts.end() + 1]
+    return redact(scheme + kept + ("" if kept == rest else "..."))

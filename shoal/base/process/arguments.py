@@ -9,8 +9,7 @@ from typing import Any, Final, NoReturn
 
 from memberlist import Address, parse_address
 from shoal.base.parsing.arguments import read_keys
-from shoal.base.parsing.text import parse_key
-from shoal.base.process.redaction import redact
+from shoal.base.process.redaction import SECRET, redact
 from shoal.base.process.terminal import columns
 
 _URL_DELIMITERS: Final = frozenset("@?#")
@@ -46,7 +45,7 @@ def member_addresses(text: str) -> tuple[Address, ...]:
 
     `$SHOAL_AT` may hold another store's URL with a password, which no error message repeats.
     """
-    if not _URL_DELIMITERS.isdisjoint(text):
+    if not _URL_DELIMITERS.isdisjoint(text) or SECRET.search(text):
         raise argparse.ArgumentTypeError(
             "expected HOST or HOST:PORT, with no credentials, query string or fragment"
         )
@@ -54,13 +53,6 @@ def member_addresses(text: str) -> tuple[Address, ...]:
     if any("://" in part for part in parts):
         raise argparse.ArgumentTypeError("expected HOST:PORT of a member, or a shoal:// URL")
     return tuple(dict.fromkeys(map(address, parts)))
-
-
-def bind_address(text: str) -> Address:
-    """Parse a bind address, `HOST` or `HOST:PORT`; the port defaults to 0 (any free port)."""
-    host, port = address(text)
-    given = text.rpartition("]")[2].count(":") == 1
-    return host, port if given else 0
 
 
 def byte_size(text: str) -> int:
@@ -71,14 +63,6 @@ def byte_size(text: str) -> int:
     whole, _, fraction = found[1].partition(".")
     unit = (1024 if found[3] else 1000) ** ("kmgt".index(found[2]) + 1) if found[2] else 1
     return int(int(whole + fraction) * unit // 10 ** len(fraction))
-
-
-def secret(text: str) -> bytes:
-    """Parse an encryption key in the format that `serf keygen` prints."""
-    try:
-        return parse_key(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def secrets(text: str) -> tuple[bytes, ...]:
@@ -104,23 +88,6 @@ def utf8(value: str) -> str:
             f"the value is not valid UTF-8: {os.fsencode(value)!r}"
         ) from None
     return value
-
-
-def add_place(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--at",
-        type=member_addresses,
-        default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
-        metavar="HOST:PORT",
-        help="any members, separated by commas (default: $SHOAL_AT, or 127.0.0.1:7946)",
-    )
-    parser.add_argument(
-        "--key",
-        type=secrets,
-        default=os.environ.get("SHOAL_KEY") or None,
-        metavar="BASE64",
-        help="the cluster's encryption key, if any (default: $SHOAL_KEY)",
-    )
 
 
 def natural(text: str) -> int:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from shoal.base.parsing.text import printable
 from shoal.base.process.platforms import configure_streams
+from shoal.base.process.redaction import SECRET
 from shoal.errors import ShoalError, Unreachable, describe_os_error
 
 #: The exit code after a signal is this value plus the signal number, as in a shell.
@@ -49,7 +50,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         text = describe_os_error(error)
         if isinstance(error, OSError) and error.filename is not None:
             text = f"can't use {str(error.filename)!r}: {text}"
-        print(f"{program}: {printable(text)}", file=sys.stderr)
+        print(f"{program}: {printable(SECRET.sub('shoal_...', text))}", file=sys.stderr)
         return 1
     return code
 

@@ -1,8 +1,18 @@
-"""Removes credentials from error messages that quote the command line."""
+"""Keeps credentials out of error messages that quote a URL or the command line."""
 
 from __future__ import annotations
 
 import re
+from typing import Final
+
+#: A secret as `shoal token create` prints it. Host names and keys rarely have that form.
+SECRET: Final = re.compile(r"shoal_(?=[\w-]{0,42}[A-Z])[\w-]{43}(?![\w-])", re.ASCII)
+
+
+def refuse_secret(url: str) -> None:
+    """Raise `ValueError` if `url` has a token's secret, which would reach DNS, logs and errors."""
+    if SECRET.search(url):
+        raise ValueError("the URL contains a token's secret: pass that as `token` or $SHOAL_TOKEN")
 
 
 def redact(message: str) -> str:

@@ -46,21 +46,6 @@ def columns() -> int:
         return 80
 
 
-def say(line: str) -> None:
-    """Print and flush a line; if standard output is a closed pipe, raise SIGTERM in this process.
-
-    Use this function in long-running programs, where the caller cannot end the program by returning
-    an exit code.
-    """
-    try:
-        print(line, flush=True)
-    except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        import signal  # noqa: PLC0415 - needed only here
-
-        signal.raise_signal(signal.SIGTERM)
-
-
 def width(text: str) -> int:
     """Return the number of columns that a string occupies in a terminal.
 

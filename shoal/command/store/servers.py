@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
 
 import aiohttp
@@ -13,12 +13,15 @@ from shoal.base.net.addresses import format_address
 from shoal.base.net.certificates import read_tls
 from shoal.command.flags import read_credentials
 from shoal.drivers.http.client.names import Names
-from shoal.drivers.http.wire.security import authorization
+from shoal.drivers.http.client.pool import describe_failure
+from shoal.drivers.http.wire.bodies import TooLarge, read_body
+from shoal.drivers.http.wire.security import authorization, raise_unchained, without_secret
 from shoal.errors import describe_os_error
+from shoal.remote.https_factory import check_credentials
 from shoal.remote.url import Url, parse_url
 
-#: The bytes of an error's text that are shown.
-_TEXT_MAX = 300
+#: The bytes of an error's text that are read, and the characters that are shown.
+_BODY_MAX, _TEXT_MAX = 1 << 16, 300
 
 
 class Failed(Exception):
@@ -39,11 +42,7 @@ class Servers:
     def __init__(self, options: argparse.Namespace) -> None:
         url, credentials = parse_url(options.at), read_credentials(options)
         assert isinstance(url, Url)
-        if (credentials["key"], url.user) != (None, None):
-            raise ValueError(f"{url.scheme}:// takes no key, user or password")
-        tls = credentials["tls"]
-        if url.scheme == "http" and tls is not None:
-            raise ValueError(f"the TLS files need the scheme https://, but the URL is {url}")
+        check_credentials(url, tls := credentials["tls"], credentials["key"])
         self.addresses = list(map(format_address, url.addresses))
         self.timeout: float = options.timeout
         self._scheme = url.scheme
@@ -69,12 +68,12 @@ class Servers:
             ):
                 if response.status != HTTPStatus.OK:
                     kind = Denied if response.status == HTTPStatus.FORBIDDEN else Failed
-                    raise kind(await _refusal(response))
+                    raise kind(without_secret(await _refusal(response), self._headers)[:_TEXT_MAX])
                 yield response
         except TimeoutError:
-            raise Failed(f"no answer within {self.timeout:g} s") from None
+            raise_unchained(Failed(f"no answer within {self.timeout:g} s"))
         except aiohttp.ClientError as error:
-            raise Failed(self._explain(error)) from None  # Its `repr` has the headers.
+            raise_unchained(Failed(self._explain(error)))
 
     def _explain(self, error: aiohttp.ClientError) -> str:
         match error:
@@ -82,10 +81,8 @@ class Servers:
                 return f"TLS: {error.certificate_error}"
             case aiohttp.ClientConnectorError():
                 return f"{type(error.os_error).__name__}: {describe_os_error(error.os_error)}"
-            case aiohttp.ClientPayloadError():
-                return "the response was cut off"
-            case aiohttp.ClientResponseError():
-                return "the response is not HTTP: is this the clients' port?"
+            case aiohttp.ClientPayloadError() | aiohttp.ClientResponseError():
+                return describe_failure(error)
         advice = "accept this client's certificate" if self._context else "need https://"
         return f"the connection was closed: does the server {advice}?"
 
@@ -93,6 +90,8 @@ class Servers:
 async def _refusal(response: aiohttp.ClientResponse) -> str:
     if response.status == HTTPStatus.NOT_FOUND:
         return f"this port has no route {response.url.path}: use the server's admin.sock"
-    is_text = response.content_type == "text/plain"  # A proxy's page would be unreadable.
-    text = (await response.content.read(_TEXT_MAX)).decode(errors="replace") if is_text else ""
-    return text.strip() or f"HTTP {response.status} {response.reason}"
+    body = b""
+    if response.content_type == "text/plain":  # A proxy's page would be unreadable.
+        with suppress(TooLarge):  # A part of the body could end with a part of the secret.
+            body = await read_body(response.content, _BODY_MAX)
+    return body.decode(errors="replace").strip() or f"HTTP {response.status} {response.reason}"

@@ -6,9 +6,10 @@ import argparse
 import asyncio
 from collections.abc import Sequence
 
-from shoal.base.process.arguments import Parser, address, bind_address, count, seconds, secret
+from shoal.base.process.arguments import Parser, address, count, seconds
 from shoal.drivers.exposure import check_exposure
 from shoal.runtime.command.demos.cluster.play import Options, run
+from shoal.runtime.process.arguments import bind_address, secret
 from shoal.runtime.serf.settings import PROFILES
 
 

@@ -10,13 +10,14 @@ from memberlist.node import Address, Node
 from memberlist.wire.security import Keyring
 from shoal.base.net.addresses import format_address
 from shoal.base.parsing.text import printable
-from shoal.base.process.arguments import Parser, add_place
+from shoal.base.process.arguments import Parser
 from shoal.base.process.terminal import table, terminal_width
 from shoal.errors import Unreachable
 from shoal.runtime.member.list_remote import list_remote_members
 from shoal.runtime.member.remote_member import decode_member
 from shoal.runtime.net.race import AllFailed, addresses_of, race
 from shoal.runtime.node.cluster.server_tag import TAG, parse_server
+from shoal.runtime.process.arguments import add_place
 
 
 def main(arguments: Sequence[str], program: str) -> int:

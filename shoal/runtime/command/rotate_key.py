@@ -15,12 +15,13 @@ from serfevents.outputs import KeysAnswered, RotationAdvanced, RotationStopped, 
 from serfevents.wire.states import decode_state
 from shoal.base.net.addresses import format_address
 from shoal.base.parsing.text import printable
-from shoal.base.process.arguments import Parser, add_place, seconds, text
+from shoal.base.process.arguments import Parser, seconds, text
 from shoal.base.process.run import run
 from shoal.errors import CannotJoin, Refused, Unreachable
 from shoal.runtime.member.application import Application
 from shoal.runtime.member.core import MemberCore
 from shoal.runtime.member.list_remote import LIMITS, request_state
+from shoal.runtime.process.arguments import add_place
 from shoal.runtime.process.logs import printed_log
 
 #: Seconds between two attempts.

@@ -1,1 +1,1 @@
-"""Process support for servers: logs, memory and systemd."""
+"""Process support for servers and commands: arguments, output, logs, memory and systemd."""

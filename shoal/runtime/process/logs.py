@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from shoal.base.process.terminal import say
+from shoal.runtime.process.output import say
 
 
 @contextmanager

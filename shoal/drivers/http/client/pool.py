@@ -31,7 +31,7 @@ import ssl
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import lru_cache, partial
+from functools import partial
 from io import BytesIO
 from math import inf
 from random import Random
@@ -43,15 +43,18 @@ from yarl import URL
 from shoal.base import timeouts
 from shoal.base.net.certificates import Pair
 from shoal.drivers.http.client.names import Names
+from shoal.drivers.http.client.urls import NamedUrls, route
 from shoal.drivers.http.wire.bodies import RESPONSE_MAX, read_body
 from shoal.drivers.http.wire.frames import (
     CALL_HEADER,
     EXECUTE,
     MESSAGE_MAX,
+    OK,
     QUERY,
     UNAVAILABLE,
     WHOLE_HEADER,
 )
+from shoal.drivers.http.wire.security import raise_unchained, without_secret
 
 #: The most connections to one server.
 _CONNECTIONS_MAX: Final = 16
@@ -131,15 +134,6 @@ def connection_wait(seconds: float) -> float:
     return seconds - min(_MARGIN, seconds / 2)
 
 
-@lru_cache(256)
-def _route(url: str, path: str, scheme: str) -> URL:
-    parsed = URL(url)
-    if parsed.scheme != scheme or not parsed.host:
-        how = "`tls`" if scheme == "https" else "`plaintext=True`"
-        raise ValueError(f"with {how}, each URL must have the form {scheme}://HOST:PORT")
-    return parsed.with_path(f"{parsed.path.rstrip('/')}/{path}")
-
-
 class Pool(Collection[str]):
     """Connects to servers. As a collection, it has the names of those that the client may use now.
 
@@ -168,12 +162,14 @@ class Pool(Collection[str]):
         # Without the first, a proxy may compress.
         self._headers = {"Accept-Encoding": "identity", **authorization}
         self._on_patience, self._on_connect = on_patience, on_connect
-        self._urls, self._certificates, self._retry_timeout = urls, certificates, retry_timeout
-        self._is_mapping = isinstance(urls, Mapping)
+        self._urls: Mapping[str, str] = urls if isinstance(urls, Mapping) else NamedUrls(urls)
+        self._certificates, self._retry_timeout = certificates, retry_timeout
         self._scheme = "http" if certificates is None else "https"
-        for name in urls:
-            if self._url(name, "").user is not None and authorization:
+        for url in urls.values() if isinstance(urls, Mapping) else urls:
+            if route(url, "", self._scheme).user is not None and authorization:
                 raise ValueError("with `token`, a URL must have no user")
+            if without_secret(url, authorization) != url:
+                raise ValueError("a URL contains the token's secret: pass that only as `token`")
         self.current: str | None = None
         self._session: aiohttp.ClientSession | None = None
         self._links: dict[_Address, _Link] = {}
@@ -210,7 +206,7 @@ class Pool(Collection[str]):
 
     def address(self, name: str) -> str:
         """Return a server's URL as the user has written it, or "" if it has none."""
-        url = self._urls.get(name) if self._is_mapping else name  # type: ignore[attr-defined]
+        url = self._urls.get(name)
         return url if isinstance(url, str) else ""
 
     def addresses(self) -> set[str]:
@@ -247,6 +243,7 @@ class Pool(Collection[str]):
 
         Raises:
             ConnectionRefusedError: The server has not received the request.
+            OSError: It may have received it.
         """
         path, headers = EXECUTE, {WHOLE_HEADER: "1"}
         if kind != EXECUTE:
@@ -261,6 +258,8 @@ class Pool(Collection[str]):
                 allow_redirects=False,
             ) as response:
                 body = await read_body(response.content, RESPONSE_MAX, on_part)
+        if response.status != OK:  # The body goes into an error.
+            body = without_secret(body.decode("latin-1"), self._headers).encode("latin-1")
         return response.status, response.headers, body
 
     async def upgrade(self, name: str) -> tuple[aiohttp.ClientWebSocketResponse, asyncio.Transport]:
@@ -272,9 +271,9 @@ class Pool(Collection[str]):
                 socket = await session.ws_connect(url, ssl=self.tls(), max_msg_size=MESSAGE_MAX)
             except aiohttp.WSServerHandshakeError as error:
                 self.was_answered |= error.status == UNAVAILABLE
-                raise NoUpgrade(f"HTTP status {error.status}", error.status) from None
+                raise_unchained(NoUpgrade(f"HTTP status {error.status}", error.status))
             except (aiohttp.TooManyRedirects, aiohttp.RedirectClientError):
-                raise NoUpgrade(_REDIRECT) from None
+                raise_unchained(NoUpgrade(_REDIRECT))
             finally:
                 del self._upgrades[task]
         self.was_answered = True
@@ -315,19 +314,15 @@ class Pool(Collection[str]):
                 text = f"the server has refused this client's certificate ({cause.reason})"
                 self.was_answered = True
                 self.on_failure(text)
-                raise ConnectionRefusedError(text) from None
-            self.on_failure(str(error))
-            raise
+                raise_unchained(ConnectionRefusedError(text))
+            self.on_failure(text := describe_failure(error))
+            raise_unchained(ConnectionError(text))
         link = self._link_of(name)
         link.silent_since, link.heard_at = inf, time.monotonic()
 
-    def _url(self, name: str, path: str) -> URL:
-        url = self._urls[name] if isinstance(self._urls, Mapping) else name
-        return _route(url, path, self._scheme)
-
     def _checked_url(self, name: str, path: str) -> URL:
         try:
-            return self._url(name, path)
+            return route(self._urls[name], path, self._scheme)
         except (KeyError, TypeError, ValueError) as error:  # The caller has changed `urls`.
             raise _NotSent(f"it has no valid URL: {error}") from None
 
@@ -433,6 +428,18 @@ class Pool(Collection[str]):
                 dial.cancel()
         self._choose(link, min(3 * (time.monotonic() - began), _PATIENCE_MAX))
         return None
+
+
+def describe_failure(error: aiohttp.ClientError) -> str:
+    """Say why a request has failed. aiohttp quotes the response, which may repeat the token."""
+    match error:
+        case aiohttp.ClientResponseError():
+            return "the response is not HTTP: is this the clients' port?"
+        case aiohttp.ClientPayloadError():
+            return "the response was cut off"
+        case aiohttp.ServerDisconnectedError():
+            return "the server has closed the connection"
+    return str(error)
 
 
 def _is_refusal(error: ssl.SSLError) -> bool:

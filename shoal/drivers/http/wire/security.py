@@ -1,15 +1,18 @@
-"""Checks the arguments `tls`, `plaintext` and `token`."""
+"""Checks the arguments `tls`, `plaintext` and `token`, and keeps the token out of errors."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from ssl import SSLContext
-from typing import Final
+from typing import Final, NoReturn
 
 from raft.arguments import check_type
 from shoal.base.net.certificates import Files, Pair, read_tls
 
 #: The most characters of a token's secret.
 SECRET_MAX: Final = 256
+#: A shorter secret may be an ordinary word of a message.
+_DISTINCT: Final = 12
 
 
 def authorization(token: str | None) -> dict[str, str]:
@@ -22,6 +25,30 @@ def authorization(token: str | None) -> dict[str, str]:
     if not (0 < len(secret) <= SECRET_MAX and secret.isascii() and secret.isprintable()):
         raise ValueError(f"token must be a secret of 1 to {SECRET_MAX} printable ASCII characters")
     return {"Authorization": f"Bearer {secret}"}
+
+
+def without_secret(text: str, headers: Mapping[str, str]) -> str:
+    """Hide the secret of a request's `headers` in a response, as a proxy's error page repeats them.
+
+    >>> without_secret("bad header: Bearer bad", authorization("bad"))
+    'bad header: ...'
+    """
+    if (header := headers.get("Authorization")) is None:
+        return text
+    secret = header.removeprefix("Bearer ")
+    return text.replace(secret if len(secret) >= _DISTINCT else header, "...")
+
+
+def raise_unchained(error: Exception) -> NoReturn:
+    """Raise `error` in place of one of aiohttp's, which has the request's headers.
+
+    `from None` would only hide that from a traceback, and keep it in `__context__`.
+    """
+    try:
+        raise error from None
+    finally:
+        error.__context__ = None
+        del error  # Its traceback would keep it in a cycle.
 
 
 def read_security(tls: Files | SSLContext | Pair | None, *, plaintext: bool) -> Pair | None:

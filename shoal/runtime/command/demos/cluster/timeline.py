@@ -27,7 +27,7 @@ from memberlist import (
     SuspicionConfirmed,
 )
 from shoal.base.net.addresses import format_address
-from shoal.base.process.terminal import say
+from shoal.runtime.process.output import say
 
 
 class Timeline:

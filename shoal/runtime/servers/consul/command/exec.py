@@ -18,7 +18,7 @@ from typing import Any, Final
 from attrs import define, field
 
 from shoal.base.parsing.durations import SECOND
-from shoal.base.process.terminal import say
+from shoal.runtime.process.output import say
 from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 from shoal.runtime.servers.consul.command.lock import session
 

@@ -8,7 +8,7 @@ import sys
 from typing import Final
 
 from shoal import __version__
-from shoal.base.process.terminal import say
+from shoal.runtime.process.output import say
 from shoal.runtime.servers.consul.command.client import RequestError
 from shoal.runtime.servers.consul.command.line import Command, CommandError, Line, Option
 
