@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Container, Sequence
+from ipaddress import ip_address
 from typing import Any
 
 from shoal.base.net.addresses import format_address
@@ -12,6 +13,9 @@ from shoal.base.process.arguments import Parser, member_addresses, seconds, secr
 from shoal.remote.url import Url, parse_url
 
 _STORE_FLAGS = ("--at", "--key", "--user", "--tls-ca-file", "--tls-cert-file", "--tls-key-file")
+
+#: The address of `shoal serve` on this host.
+DEFAULT_AT = "127.0.0.1:7946"
 
 _TLS_FILES = {
     "ca": "the CA certificate that verifies the servers",
@@ -59,10 +63,10 @@ def _add_place(parser: Parser, schemes: str) -> None:
     add(
         "--at",
         type=store_url,
-        default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
+        default=os.environ.get("SHOAL_AT") or DEFAULT_AT,
         metavar="ADDRESS",
         help=f"a URL with {schemes}; HOST:PORT,... stands for shoal:// "
-        "(default: $SHOAL_AT, or 127.0.0.1:7946)",
+        f"(default: $SHOAL_AT, or {DEFAULT_AT})",
     )
     if "https" in schemes:
         parser.epilog = "With https://, $SHOAL_TOKEN is your token's secret."
@@ -112,13 +116,40 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
     if isinstance(url, Url) and "etcd" in url.scheme and login is None and url.user is None:
         login = os.environ.get("SHOAL_USER") or None
     user, colon, password = (login or "").partition(":")
+    token = (os.environ.get("SHOAL_TOKEN") or None) if is_http(options.at) else None
+    # `shoal token create --first` sends the new secret, to check that it is accepted.
+    sends_secret = token is not None or getattr(options, "first", False)
+    if sends_secret and isinstance(url, Url) and url.scheme == "http":
+        _refuse_plaintext(options, url)
     return {
         "key": key,
         "tls": _read_tls_files(options, url.scheme),
         "user": None if login is None else user,
         "password": password if colon else None,
-        "token": (os.environ.get("SHOAL_TOKEN") or None) if is_http(options.at) else None,
+        "token": token,
     }
+
+
+def _refuse_plaintext(options: argparse.Namespace, url: Url) -> None:
+    """For a user who has TLS files, `http://` is probably a typing error."""
+    has_files = any(
+        getattr(options, f"tls_{name}_file") or os.environ.get(_variable(name))
+        for name in _TLS_FILES
+    )
+    if has_files and not all(_is_loopback(host) for host, _ in url.addresses):
+        raise argparse.ArgumentTypeError(
+            f"{url} would receive the token unencrypted, although TLS files are set: write https://"
+            " or, for a server without TLS, unset $SHOAL_TLS_*_FILE and omit --tls-*-file"
+        )
+
+
+def _is_loopback(host: str) -> bool:
+    """Resolve no name, because a second lookup could give another address."""
+    try:
+        ip = ip_address(host)
+    except ValueError:
+        return host.lower().removesuffix(".") == "localhost"
+    return (getattr(ip, "ipv4_mapped", None) or ip).is_loopback
 
 
 def _read_tls_files(options: argparse.Namespace, scheme: str) -> tuple[str, ...] | str | None:

@@ -1,7 +1,9 @@
 """A command advises another address or scheme only if no server has answered."""
 
 import os
+import re
 from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -44,3 +46,16 @@ def test_a_server_without_a_quorum_gets_no_advice(failure, tmp_path):
     assert "no answer within" in output
     assert "etcd" not in output
     assert "--at" not in output
+
+
+def test_the_default_address_is_explained_with_both_kinds_of_server(failure, monkeypatch):
+    monkeypatch.delenv("SHOAL_AT", raising=False)
+    monkeypatch.setattr("shoal.Client.start", AsyncMock(side_effect=shoal.Unreachable("no")))
+    monkeypatch.setattr("shoal.Client.stop", AsyncMock())
+
+    assert re.search(r"`shoal serve`.*`python -m shoal\.server`.*--at", failure())
+    assert "shoal.server" not in failure("--at", "127.0.0.1:1")
+
+
+def test_the_help_names_the_toolkits_server(command):
+    assert "`python -m shoal.server`" in command("--help")

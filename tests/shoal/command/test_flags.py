@@ -1,6 +1,7 @@
 """The flags and variables that select a store."""
 
 import argparse
+from unittest.mock import Mock
 
 import pytest
 
@@ -52,3 +53,71 @@ def test_only_etcd_takes_the_ca_alone():
     assert credentials("--at", "etcds://a", "--tls-ca-file", "new")["tls"] == "new"
     with pytest.raises(argparse.ArgumentTypeError, match="must be given together"):
         credentials("--at", "a:1", "--tls-ca-file", "new")
+
+
+@pytest.fixture
+def sockets(monkeypatch):
+    """Count the attempts to connect or to resolve a name, and let each fail."""
+    attempt = Mock(side_effect=OSError("this test has no network"))
+    for name in "socket.socket.connect", "socket.getaddrinfo":
+        monkeypatch.setattr(name, attempt)
+    return attempt
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(
+    "words",
+    [
+        "kv get k",
+        "queue status q",
+        "store status",
+        "store backup saved",
+        "token list",
+        "quota list",
+        "quota drop p/",
+    ],
+)
+def test_no_command_sends_a_token_in_plaintext(words, command, monkeypatch, sockets):
+    monkeypatch.setenv("SHOAL_TOKEN", "secret")
+
+    assert "unencrypted" in command(*words.split(), "--at", "http://db.invalid:1", code=2)
+    sockets.assert_not_called()
+
+
+@pytest.mark.real_time
+def test_the_first_token_is_not_created_in_plaintext(command, monkeypatch, sockets):
+    monkeypatch.delenv("SHOAL_TOKEN", raising=False)
+    words = "token create root --admin --first --at http://db.invalid:1"
+
+    assert "unencrypted" in command(*words.split(), code=2)
+    sockets.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    "hosts", ["192.0.2.1", "127.0.0.1,db.invalid", "localhost.invalid", "127.0.0.1.invalid", "[::]"]
+)
+@pytest.mark.parametrize("flags", [(), ("--tls-ca-file", "ca")])
+def test_one_tls_file_and_one_other_host_suffice(hosts, flags, monkeypatch):
+    monkeypatch.setenv("SHOAL_TOKEN", "secret")
+    for name in "CA", "CERT", *["KEY"] * bool(flags):
+        monkeypatch.delenv(f"SHOAL_TLS_{name}_FILE")
+
+    with pytest.raises(argparse.ArgumentTypeError, match="write https://"):
+        credentials("--at", f" HTTP://{hosts}", *flags)
+
+
+@pytest.mark.parametrize(
+    "url", ["http://LocalHost,127.0.0.2,[::1],[::ffff:127.0.0.1]", "https://a"]
+)
+def test_a_token_goes_to_loopback_and_over_tls(url, monkeypatch):
+    monkeypatch.setenv("SHOAL_TOKEN", "secret")
+
+    assert credentials("--at", url)["token"] == "secret"
+
+
+def test_without_tls_files_a_token_goes_to_any_host(monkeypatch):
+    monkeypatch.setenv("SHOAL_TOKEN", "secret")
+    for name in "CA", "CERT", "KEY":
+        monkeypatch.setenv(f"SHOAL_TLS_{name}_FILE", "")
+
+    assert credentials("--at", "http://a")["token"] == "secret"
