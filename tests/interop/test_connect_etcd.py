@@ -315,6 +315,19 @@ def test_the_command_line_moves_keys_in_both_directions(url, store, tmp_path):
     assert int(kv(url, "lock", "job", "--", "sh", "-c", "echo $SHOAL_FENCING").stdout) > 0
 
 
+@pytest.mark.parametrize(
+    ("size", "fits"), [(1_200_000, True), (1_800_000, False), (6 << 20, False)]
+)
+def test_an_import_keeps_to_etcds_own_limit(url, store, size, fits):
+    rows = [{"key": f"{size}/a", "value": ""}, {"key": f"{size}/b", "value": "AAAA" * (size // 3)}]
+    command, given = [*SHOAL, "kv", "import", "--at", url], json.dumps(rows)
+
+    done = subprocess.run(command, input=given, capture_output=True, text=True, check=False)
+
+    assert ("nothing was imported" in done.stderr) != fits
+    assert len(store.list(f"{size}/")) == 2 * fits
+
+
 @pytest.mark.parametrize("clients", [1, 3])
 def test_a_handoff_costs_two_requests_and_no_new_watch(url, monkeypatch, clients):
     monkeypatch.setattr("shoal.runtime.remote.etcd.store.CHECK_INTERVAL", 60)

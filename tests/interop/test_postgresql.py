@@ -551,6 +551,15 @@ def test_export_and_import(server, schema, store):
     assert int(token) > 10**15
 
 
+def test_a_large_value_stops_an_import_before_its_first_write(server, schema, store):
+    rows = [{"key": "small", "value": ""}, {"key": "large", "value": "AAAA" * 200_000}]
+
+    imported = command("kv", "import", "--at", server.url(schema), input=json.dumps(rows))
+
+    assert "nothing was imported" in imported.stderr
+    assert store.get("small") is None
+
+
 def test_marking_a_restore_ends_holds_and_watches(server, schema, store):
     lock = store.lock("lock", ttl=60)
     lock.acquire()

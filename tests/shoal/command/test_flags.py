@@ -69,7 +69,7 @@ def sockets(monkeypatch):
     "words",
     [
         "kv get k",
-        "queue status q",
+        "queue show q",
         "store status",
         "store backup saved",
         "token list",

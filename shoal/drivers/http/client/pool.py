@@ -438,7 +438,7 @@ def describe_failure(error: aiohttp.ClientError) -> str:
         case aiohttp.ClientPayloadError():
             return "the response was cut off"
         case aiohttp.ServerDisconnectedError():
-            return "the server has closed the connection"
+            return "Server disconnected"
     return str(error)
 
 
