@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +19,8 @@ from shoal.errors import Refused
 
 #: The limit for a status, in bytes.
 _STATUS_MAX = 1 << 20
+#: The limit for its nesting. `json` can read a value that is too deep to be printed.
+_DEPTH_MAX = 10
 
 #: The fields of a `ServerStatus` that the table shows.
 _COLUMNS = "name", "role", "leader", "last_term", "last_index"
@@ -76,8 +78,8 @@ def check_one_cluster(clusters: dict[str, str]) -> None:
     if len(set(clusters.values())) > 1:
         listed = ", ".join(f"{address} is in {cluster}" for address, cluster in clusters.items())
         raise Refused(
-            f"the servers belong to different clusters ({listed}): stop those of the wrong one,"
-            " or remove them from the URL"
+            f"the servers belong to different clusters ({printable(listed)}): stop those of the"
+            " wrong one, or remove them from the URL"
         )
 
 
@@ -101,9 +103,16 @@ def _read_status(body: bytes) -> dict[str, Any]:
                 "problems": list(),
                 "voters": list(),
                 "learners": list(),
-            } as found:
+            } as found if _is_shallow(found, _DEPTH_MAX):
                 return dict(found)
     raise Failed("the response is not the status of a Shoal server")
+
+
+def _is_shallow(value: object, depth: int) -> bool:
+    if not isinstance(value, dict | list):
+        return True
+    items = value.values() if isinstance(value, dict) else value
+    return depth > 0 and all(_is_shallow(each, depth - 1) for each in items)
 
 
 def _row(address: str, found: dict[str, Any]) -> list[str]:
@@ -118,22 +127,41 @@ def _members(answers: Collection[dict[str, Any]]) -> Iterator[str]:
     latest = max(answers, key=lambda each: each.get("commit_index", -1))
     if latest.get("voters"):
         yield ""
-        yield from _summary([each for each in answers if "voters" in each], latest)
+        yield from _summary([each for each in answers if "voters" in each])
     for kind in "voters", "learners":
         if names := latest.get(kind):
             yield f"{kind.capitalize()}: {', '.join(sorted(map(str, names)))}"
 
 
-def _summary(servers: list[dict[str, Any]], latest: dict[str, Any]) -> Iterator[str]:
-    """Only 4.0.0 has the route, and lacks `release`, `level_notice`, `quota` and `silent`."""
+def _summary(servers: list[dict[str, Any]]) -> Iterator[str]:
+    """Describe the cluster. A server of 4.0.0 lacks most of these fields, and any can be wrong."""
     releases = (f"{each.get('name')} {each.get('release', '4.0.0')}" for each in servers)
     yield f"Releases: {', '.join(releases)}"
-    yield f"Feature level: {latest.get('feature_level') or '-'}"
-    for notice in dict.fromkeys(filter(None, (each.get("level_notice") for each in servers))):
+
+    level = max(_number(each, "feature_level") for each in servers)
+    yield f"Feature level: {level or '-'}"
+    current = (each for each in servers if _number(each, "feature_level") == level)
+    for notice in dict.fromkeys(
+        str(it["level_notice"]) for it in current if it.get("level_notice")
+    ):
         yield f"  {notice}"
-    fresh = max(servers, key=lambda each: ("quota" in each, each["commit_index"]))
-    for unit, (used, limit) in fresh.get("quota", {}).items():
-        yield f"Quota: {used:,} of {limit:,} {unit}"
-    for each in servers:
-        for name, seconds in each.get("silent", {}).items():
+
+    latest = max(servers, key=lambda each: ("quota" in each, _number(each, "applied_index")))
+    for unit, usage in _items(latest, "quota"):
+        match usage:
+            case [int(used), int(limit)]:
+                yield f"Quota: {used:,} of {limit:,} {unit}"
+
+    # A leader that is cut off hears nobody, and does not know that it has been replaced.
+    leader = max(servers, key=lambda each: (_number(each, "term"), each.get("role") == "leader"))
+    for name, seconds in _items(leader, "silent"):
+        if isinstance(seconds, float):
             yield f"Down: {name}, from which the leader has not heard for {seconds:.0f} s"
+
+
+def _number(found: dict[str, Any], field: str) -> int:
+    return value if isinstance(value := found.get(field), int) else 0
+
+
+def _items(found: dict[str, Any], field: str) -> Iterable[tuple[str, object]]:
+    return value.items() if isinstance(value := found.get(field), dict) else ()

@@ -1,6 +1,7 @@
 """The status, the metrics and the log show what an operator must correct."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -8,6 +9,7 @@ import kvstore as kv
 from raft import Config, SnapshotDamaged
 from raft.statemachine import Extended, Settings
 from shoal.drivers.raft_common.log_messages import ServerLog
+from shoal.drivers.raft_driver import store
 from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, alone, value, virtual
 
 
@@ -172,3 +174,90 @@ def test_lease_reads_cause_a_warning():
         alone(config=Config(lease_reads=True))
 
     assert "raft_driver/driver" not in caught[0].filename
+
+
+@virtual
+async def test_the_metrics_name_the_fullest_prefixes_which_are_no_problem(cluster, monkeypatch):
+    monkeypatch.setattr(store, "_PREFIXES_MAX", 2)
+    async with alone(kv.Replica()) as server:
+        for command in (
+            kv.SetQuota("", max_bytes=1000),
+            kv.SetQuota("empty/", 1, 1),
+            kv.SetQuota("full/", 100, 10),
+            kv.SetQuota("closed/", 0),
+            kv.Put("full/k", b"1234"),
+        ):
+            assert kv.decode_result(await server.submit(kv.encode_command(command)))
+        await asyncio.sleep(3)
+
+        assert (server.status().problems, server.status().quota) == ((), {"bytes": (10, 1000)})
+        assert sorted(re.findall(r"(?m)^shoal_raft_prefix_quota_(.*)", server.metrics())) == [
+            'limit{prefix="closed/",unit="keys"} 0',
+            'limit{prefix="full/",unit="bytes"} 10',
+            'limit{prefix="full/",unit="keys"} 100',
+            'used{prefix="closed/",unit="bytes"} 0',
+            'used{prefix="closed/",unit="keys"} 0',
+            'used{prefix="full/",unit="bytes"} 10',
+            'used{prefix="full/",unit="keys"} 1',
+        ]
+
+
+@pytest.mark.slow
+@virtual
+async def test_the_status_says_what_blocks_a_level(cluster):
+    class Old(kv.Replica):
+        feature_level_max = 4
+
+    async def restart(name, make):
+        servers.make = make
+        await servers.stop(name)
+        await (await servers.start(name)).ready()
+        await asyncio.sleep(3)
+
+    async with Servers(lambda: Old(feature_level=4)) as servers:
+        await servers.form()
+        await servers[servers["a"].leader].hold_versions(True)
+        await restart("a", lambda: kv.Replica(feature_level=5))
+        assert "level 5 waits for 'b', 'c' to run a release" in servers["a"].status().level_notice
+        assert servers["a"].status().problems == ()
+
+        for name in "bc":
+            await restart(name, kv.Replica)
+        assert "level 5 is available" in servers["b"].status().level_notice
+        assert "level 5 is held back" in servers["a"].status().level_notice
+        assert servers["a"].status().problems == (servers["a"].status().level_notice,)
+        assert "shoal_raft_problems 0\n" in servers["a"].metrics()
+
+        await servers[servers["a"].leader].transfer("b")
+        await servers["b"].hold_versions(False)
+        await asyncio.sleep(3)
+        assert "level 5 waits for a leader that asks" in servers["a"].status().level_notice
+
+        await servers["b"].transfer("a")
+        await asyncio.sleep(3)
+        assert [servers[name].status().level_notice for name in NAMES] == [""] * 3
+
+
+@pytest.mark.slow
+@virtual
+async def test_the_leader_names_a_silent_member_until_it_returns_with_a_new_disk(cluster):
+    async with Servers(discovered=True) as servers:
+        leader, follower, lost = await servers.form()
+        await asyncio.sleep(10)
+        assert servers[leader].status().silent == {}
+
+        await servers.stop(lost)
+        await asyncio.sleep(10)
+        assert servers[leader].status().silent == {lost: pytest.approx(10, abs=0.5)}
+        assert servers[follower].status().silent == {}
+
+        del servers.disks[lost]
+        await servers.start(lost)
+        seen = []
+        for _ in range(500):
+            await asyncio.sleep(0.01)
+            status = servers[leader].status()
+            if lost in status.learners and lost in status.voters:
+                seen.append(status.silent)
+        assert seen
+        assert not any(seen)
