@@ -222,7 +222,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.prefix }} uses more than 80% of its quota of {{ $labels.unit }}"
+          summary: "{{ $labels.job }}: the prefix {{ $labels.prefix }} uses more than 80% of its quota of {{ $labels.unit }}; see `shoal quota list`"
 
       - alert: RaftVersionsHeld
         expr: max by (job, namespace, app) (shoal_raft_versions_held) > 0
