@@ -98,7 +98,9 @@ class Response(NamedTuple):
     lineage: Lineage = ()
 
     def __str__(self) -> str:
-        return f"HTTP status {self.status}: {self.body[:300].decode(errors='replace').strip()}"
+        text = self.body[:300].decode(errors="replace").strip()
+        is_denial = self.status == REFUSED and text.startswith("access denied: ")
+        return text if is_denial else f"HTTP status {self.status}: {text}"
 
 
 @lru_cache(16)
