@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import os
+import shutil
 import sys
 from collections import deque
 from contextlib import suppress
+from itertools import chain, count
 from pathlib import Path
 from typing import BinaryIO
 from urllib.parse import quote
@@ -23,7 +26,7 @@ from shoal.command.store.https_status import (
     cluster_ids,
     open_servers,
 )
-from shoal.command.store.output import open_draft
+from shoal.command.store.output import open_draft, open_output
 from shoal.command.store.servers import Failed, Servers
 from shoal.errors import Refused
 
@@ -51,15 +54,39 @@ async def _save_backup(servers: Servers, name: str, *, stale: bool) -> int:
 
 
 def _keep_unrelated(name: str, new: BackupHeader) -> None:
-    """Servers that have all lost their disks form an empty cluster, which replaces no backup."""
-    path, old = Path(name).resolve(), None
-    if name != "-" and path.is_file():
+    """Servers that have all lost their disks form an empty cluster, which replaces no backup.
+
+    The file is copied, so that it is still in place if the new backup cannot be saved.
+    """
+    path = Path(name).resolve()
+    old = None if name == "-" else _saved_header(path)
+    if old is None or continues(new.sources, old.sources):
+        return
+    first = f"{path}.{quote(old.cluster_id, safe='')}"
+    names = chain([first], (f"{first}.{number}" for number in count(2)))
+    kept = next(it for it in names if not os.path.lexists(it) or _supersedes(path, old, Path(it)))
+    with path.open("rb") as file, open_output(kept) as copy:
+        shutil.copyfileobj(file, copy)
+    text = f"warning: {name} was the backup of an unrelated cluster, and is kept as {kept}"
+    print(printable(text), file=sys.stderr)
+
+
+def _supersedes(path: Path, header: BackupHeader, other: Path) -> bool:
+    """Return whether `path` is an intact backup of the same cluster as `other`, and no older."""
+    found = _saved_header(other)
+    if found is None or found.sources != header.sources or found.index > header.index:
+        return False
+    with suppress(Failed), path.open("rb") as file:
+        _verify(file)
+        return True
+    return False
+
+
+def _saved_header(path: Path) -> BackupHeader | None:
+    if path.is_file():  # Reading a pipe would block.
         with suppress(OSError, ValueError), path.open("rb") as file:
-            old, _ = read_backup(iter(lambda: file.read(_CHUNK), b""))
-    if old is not None and not continues(new.sources, old.sources):
-        kept = path.replace(path.with_name(f"{path.name}.{quote(old.cluster_id, safe='')}"))
-        text = f"warning: {name} was the backup of an unrelated cluster, and is kept as {kept}"
-        print(printable(text), file=sys.stderr)
+            return read_backup(iter(lambda: file.read(_CHUNK), b""))[0]
+    return None
 
 
 async def _first_backup(
