@@ -51,6 +51,7 @@ b'5'
 # - On both: `replicated/`, the session table and the formats.
 # - For a simple loop: `inline` runs both halves on one thread; `draining` and `driver` implement
 #   `pump`; `memory` has `MemoryStorage`.
+# - For a stopped server: `stored_log` reads its commands, versions and members.
 
 from raft.outputs import DigestMismatch, Halted, SessionsEvicted, VersionActivated
 from raft.statemachine.application import (

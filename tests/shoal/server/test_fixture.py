@@ -1,6 +1,8 @@
 """The fixture `shoal_server`, and `temporary_server` behind it."""
 
+import atexit
 import errno
+import os
 import socket
 import subprocess
 import sys
@@ -55,6 +57,20 @@ def test_another_failure_is_not_taken_for_a_port_in_use(monkeypatch):
 
     with pytest.raises(OSError, match=str(errno.EBADF)), temporary_server():
         pass
+
+
+def test_only_the_process_that_has_created_the_certificates_deletes_them(monkeypatch):
+    at_exit = []
+    monkeypatch.setattr(atexit, "register", at_exit.append)
+    folder = testing._credentials.__wrapped__()
+
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: 0)
+        at_exit[0]()
+    assert (folder / "server.crt").exists()
+
+    at_exit[0]()
+    assert not folder.exists()
 
 
 def run_pytest(folder, *options):
