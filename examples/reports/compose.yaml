@@ -1,4 +1,5 @@
 # Three servers on one host. Run `./secrets.sh`, and then `docker compose up --build --wait`.
+# Once they are ready, add REPORTS_OPTIONS=--join to the file .env; see README.md.
 # Clients on the host use https://127.0.0.1:7103, :7203 and :7303.
 x-server: &server
   build: .

@@ -76,10 +76,14 @@ spec:
                 start="--join"
               elif [ -e restore ]; then
                 start="--restore restore"
+              elif [ -n "$JOIN" ]; then
+                start="--join"
               fi
               exec python /app/server.py "$POD" 0.0.0.0:7100 reports:7100 \
                 --advertise "$POD_IP:7100" --directory log $start
           env:
+            # Set this to "yes" once the pods are ready. Pods with empty volumes then form no cluster.
+            - {name: JOIN, value: ""}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP

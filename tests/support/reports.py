@@ -8,12 +8,13 @@ import subprocess
 from datetime import datetime
 from itertools import pairwise
 
-from tests.manual import ROOT
+from tests.manual import ROOT, blocks
 from tests.support.environment import ENVIRONMENT
 from tests.support.ports import free_port
 
 FOLDER = ROOT / "examples" / "reports"
 DEPLOYMENT, STEPS_PAGE = "operations/deploy.md", "../examples/reports/README.md"
+(UNIT_FILE,) = blocks(DEPLOYMENT, "ini")
 
 
 def copy_folder(target, job=None):

@@ -83,9 +83,9 @@ class Pod:
 
         fields = {"metadata.name": self.name, "status.podIP": self.ip}
         own = {
-            each["name"]: outside(each["value"])
-            if "value" in each
-            else fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+            each["name"]: fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+            if "valueFrom" in each
+            else outside(each.get("value", ""))
             for each in self.container["env"]
         }
         directory = outside(self.container["workingDir"])

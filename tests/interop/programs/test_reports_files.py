@@ -1,4 +1,4 @@
-"""systemd and Compose accept the files of `examples/reports`."""
+"""systemd accepts Deployment's unit, and Compose the file of `examples/reports`."""
 
 import json
 import re
@@ -9,7 +9,7 @@ import pytest
 
 from tests.interop.programs.running import conda_forge, environment, find
 from tests.support.guide_service import block
-from tests.support.reports import DEPLOYMENT, FOLDER, copy_folder
+from tests.support.reports import STEPS_PAGE, UNIT_FILE, copy_folder
 
 pytestmark = [pytest.mark.interop, pytest.mark.essential]
 
@@ -28,16 +28,11 @@ def output_of(folder, *command, **variables):
     return done.stdout
 
 
-@pytest.mark.parametrize(
-    "unit",
-    [(FOLDER / "reports.service").read_text(), block(DEPLOYMENT, "ExecStart", "ini")],
-    ids=["reports", "shoal"],
-)
-def test_systemd_accepts_the_unit(unit, tmp_path):
+def test_systemd_accepts_the_unit(tmp_path):
     program = find("systemd-analyze", "apt-get install systemd")
-    (tmp_path / "reports.service").write_text(re.sub(r"/opt/\w+/bin/python", "/bin/true", unit))
+    (tmp_path / "shoal.service").write_text(re.sub(r"/opt/\w+/bin/python", "/bin/true", UNIT_FILE))
 
-    assert output_of(tmp_path, program, "verify", tmp_path / "reports.service") == ""
+    assert output_of(tmp_path, program, "verify", tmp_path / "shoal.service") == ""
 
 
 @pytest.mark.parametrize("options", [{}, {"REPORTS_OPTIONS": "--restore restore"}], ids=str)
@@ -56,3 +51,18 @@ def test_compose_accepts_its_file(options, tmp_path):
     assert [(mount.get("source"), mount["target"]) for mount in mounts] == [
         (volume, "/data") for volume in model["volumes"]
     ]
+
+
+def test_compose_keeps_join_except_during_a_restore(tmp_path):
+    program = find("docker-compose", conda_forge("docker-compose"))
+    folder = copy_folder(tmp_path / "reports")
+    docker = f'docker() {{ [ "$2" != up ] || {program} config --format=json | jq -c "$FLAGS"; }}\n'
+    steps = "".join(block(STEPS_PAGE, marker, "sh") for marker in (">>.env", "restore()"))
+    (folder / "backup").write_text("data")
+
+    output = output_of(
+        folder, "bash", "-ec", docker + steps, FLAGS="[.services[].command[5:]] | unique[]"
+    )
+
+    flags = [json.loads(line) for line in output.splitlines()]
+    assert flags == [[], ["--join"], ["--restore", "restore"], ["--join"]]
