@@ -207,7 +207,8 @@ async def test_a_declared_token_has_the_rights_of_its_last_flags(seed, monkeypat
             keys = [it + name for it in {*PREFIXES} - {"\0"} for name in ("x", "y", "jobs/z")]
             for key in sorted({*keys, *await servers.inspect(lambda it: it.range("").keys)}):
                 value = b"open" if may(1)(name_of(key)) else MARK.encode()
-                assert await servers.submit(kv.Put(key, value, owner=None))
+                await servers.submit(kv.Delete(key))  # A session keeps what it has locked.
+                assert await servers.submit(kv.Put(key, value))
             await servers.submit(kv.Compact(await servers.inspect(lambda it: it.revision)))
             before = await servers.inspect(lambda it: outside(it, may(0)))
 
