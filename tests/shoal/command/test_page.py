@@ -11,6 +11,7 @@ from contextlib import suppress
 import pytest
 
 from raft.statemachine import check_backup
+from shoal.command import quota
 from shoal.command.kv import parser as kv
 from shoal.command.queue import parser as queue
 from shoal.command.token import parser as token
@@ -26,7 +27,8 @@ PAGE = "reference/commands.md"
     [
         (kv.COMMANDS, "Keys", "Queues"),
         (queue.COMMANDS, "Queues", "Status"),
-        (token.COMMANDS, "Tokens", "Exit codes"),
+        (token.COMMANDS, "Tokens", "Quotas"),
+        (quota.COMMANDS, "Quotas", "Exit codes"),
     ],
 )
 def test_every_command_is_described(commands, first, end):

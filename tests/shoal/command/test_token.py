@@ -35,9 +35,11 @@ def test_each_command_has_the_rights_of_its_token(command, monkeypatch, tmp_path
 
     monkeypatch.setenv("SHOAL_TOKEN", admin)
     billing = create("billing", "--write", "billing/", "--read", "config/")
+    create("search", "--write", "search/")
+    create("monitor", "--monitor")
     create("dashboard", "--read", "billing/", "--read", "search/")
     assert command("token", "list") == blocks("how-to/teams.md", "text")[0]
-    assert "slash" in command("token", "create", "search", "--write", "search", code=2)
+    assert "slash" in command("token", "create", "other", "--write", "other", code=2)
     assert "leader" in command("store", "status")
     command("store", "backup", tmp_path / "backup")
     check_backup((tmp_path / "backup").read_bytes())

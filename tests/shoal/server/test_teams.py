@@ -1,14 +1,18 @@
 """The ready server's tokens, and the guide to sharing a cluster."""
 
+import re
+
 import aiohttp
 import pytest
 
 import kvstore as kv
 import shoal.sync
 from shoal.drivers.http import serve_clients
+from shoal.drivers.http.wire.tokens import new_secret
 from shoal.server import serve_admin
 from shoal.server.routes import OperatorRoutes
-from tests.manual import blocks
+from shoal.server.testing import temporary_server
+from tests.manual import blocks, page
 from tests.support.guide_service import CLIENTS, Service, block
 from tests.support.http_clients import HOST, on_loop
 from tests.support.token_servers import Echo, Teams, secret
@@ -121,14 +125,35 @@ def test_the_guides_commands_run(tmp_path):
     start = "".join(block(CLIENTS, marker, "bash") for marker in ("peers=", "store status"))
     with Service(tmp_path, extended=True) as service:
         (tmp_path / "invoices.py").write_text(block(GUIDE, "invoice 7"))
+        (tmp_path / "declare.sh").write_text(block(GUIDE, "--secret-file", "sh"))
         steps = "".join(blocks(GUIDE, "bash"))
 
         output = service.shell(start.partition("shoal kv get")[0] + steps)
+        metrics = "".join(service.get(name, "metrics") for name in "abc")
 
     assert blocks(GUIDE, "text")[0] in output
     assert "key read on 'search/index' is denied" in output
     names = [line.split()[0] for line in (tmp_path / "backup.tokens").read_text().splitlines()]
-    assert names[2:] == ["admin-2", "billing-2"]
+    assert names[2:] == ["admin-2", "billing-2", "monitor", "search"]
+    assert re.search(r"(?m)^search/ +0 +67108864 +0 +100000 +0%$", output)
+    for name in re.findall(r"shoal_raft_\w+", page(GUIDE)):
+        assert f"# TYPE {name} " in metrics
+
+
+@pytest.mark.interop
+def test_the_guides_script_fills_an_empty_store_and_can_be_repeated(tmp_path):
+    secrets = {name: new_secret() for name in ("admin", "billing", "search", "monitor")}
+    with temporary_server() as server:
+        names = "SHOAL_AT", *(f"SHOAL_TLS_{name}_FILE" for name in ("CA", "CERT", "KEY"))
+        service = Service(tmp_path)
+        service.environment |= secrets | dict(zip(names, (server.url, *server.tls), strict=True))
+        with service:
+            output = service.shell(2 * block(GUIDE, "--secret-file", "sh"))
+
+        with shoal.sync.connect(server.url, tls=server.tls, token=secrets["search"]) as store:
+            store.put("search/x", b"")
+    assert output.count("(before: no token)") == 4
+    assert len(re.findall(r"(?m)^\w+: (.*) \(before: \1\)$", output)) == 4
 
 
 @pytest.mark.interop
