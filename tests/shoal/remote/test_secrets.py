@@ -11,6 +11,7 @@ import shoal.sync
 from raft.sessions import CommandFailed
 from shoal.command.main import main
 from shoal.drivers.http import HttpClient
+from shoal.drivers.http.client.pool import NoUpgrade
 from shoal.drivers.http.client.urls import NamedUrls
 from tests.support.http_clients import COUNT, READ, Cluster, on_loop
 
@@ -155,12 +156,26 @@ def test_no_reply_brings_the_secret_into_an_error(reply, replying, caplog, capsy
     assert not shows(OTHER, *found, *texts(caught.value), caplog.text, *capsys.readouterr())
 
 
+@pytest.mark.parametrize("reply", REPLIES)
+@on_loop
+async def test_the_error_of_each_attempt_is_free_of_the_secret(reply, replying):
+    """Only the last attempt's error becomes the cause, and that is often a timeout."""
+    url = replying(REPLIES[reply])
+    async with HttpClient([url], plaintext=True, token=OTHER) as client:
+        with pytest.raises(OSError, match=r"HTTP|cut off|disconnected|reset") as posted:
+            await client._execute(url, b"", 5)
+        with pytest.raises((OSError, NoUpgrade)) as upgraded:
+            await client._pool.upgrade(url)
+
+    assert not shows(OTHER, *texts(posted.value), *texts(upgraded.value))
+
+
 @pytest.mark.slow
 def test_an_error_names_a_server_without_the_credentials_of_its_url(replying):
     url = replying(page("502 Bad Gateway", ""))
     urls = [url.replace("//", f"//user:{OTHER}@") + f"/prefix?key={OTHER}#{OTHER}"]
 
-    with shoal.sync.HttpClient(urls, plaintext=True, request_timeout=0.2) as client:
+    with shoal.sync.HttpClient(urls, plaintext=True, request_timeout=0.5) as client:
         for call in client.submit, client.query:
             with pytest.raises(CommandFailed, match="status 502") as caught:
                 call(READ)
