@@ -190,7 +190,7 @@ def test_only_ttl_changes_an_expiry(command):
     assert "keeps its expiry" in command("token", "set", "ci", "--read-all")
     assert 900 < int(row(command, "ci").removeprefix("read-all; expires in ")[:-2]) <= 1000
 
-    command("token", "set", "ci", "--read-all", "--ttl=0.05")
+    command("token", "set", "ci", "--read-all", "--ttl=0.5")
 
     wait_until(lambda: row(command, "ci") == "read-all; expired")  # The store is idle.
     assert "renew it with --ttl" in command("token", "set", "ci", "--read-all")
