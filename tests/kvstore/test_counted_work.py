@@ -110,9 +110,9 @@ def test_a_read_does_not_search_the_changes_of_hidden_keys_again(read):
         store = Store(kv.Config(feature_level=5))
         store.apply(Put("visible"))
         for number in range(changes):
-            store.apply(Put("\0hidden", b"%d" % number))
+            assert store.apply(Put("\0hidden/a", b"%d" % number)).changed
         first = store.query(read)
-        store.apply(Delete("\0hidden"))
+        assert store.apply(Delete("\0hidden/a")).changed
         calls = calls_of(lambda: store.query(read))
         assert store.query(read).index == first.index <= 1
         return len(calls)
@@ -125,7 +125,7 @@ def test_the_index_of_a_read_does_not_depend_on_earlier_reads(pause):
     random, store, commands = Random(pause), Store(kv.Config(feature_level=5)), []
 
     for number in range(1, 61):
-        key = random.choice(["a", "\0a", "\0b", "\0c", "\1"])
+        key = random.choice(["a", "\0h/a", "\0h/b", "\0h/c", "\1"])
         compact = kv.Compact(max(0, store.revision - random.randrange(3)))
         commands.append(random.choice([Put(key, b"%d" % number)] * 3 + [Delete(key), compact]))
         store.apply(commands[-1])
