@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 from urllib.parse import urlsplit
 
 import pytest
@@ -37,6 +38,18 @@ def test_a_client_outlasts_a_server_and_finds_the_next_one_empty():
                     client.stop()
     finally:
         client.stop()
+
+
+def test_a_client_that_only_reads_logs_its_move_to_the_next_server(caplog):
+    with ExitStack() as stack:
+        with temporary_server() as first:
+            client = stack.enter_context(shoal.sync.connect(first.url, tls=first.tls, grace=0))
+            client.get("n")
+        assert "unrelated cluster" not in caplog.text
+        with temporary_server(), stack:
+            client.get("n")
+
+    assert "moved to an unrelated cluster" in caplog.text
 
 
 def test_a_server_avoids_the_ports_of_another_server_and_of_another_process(monkeypatch):
