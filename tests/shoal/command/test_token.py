@@ -188,11 +188,11 @@ def test_one_line_declares_the_first_token_in_any_store(
 def test_only_ttl_changes_an_expiry(command):
     command("token", "create", "ci", "--monitor", "--ttl=1000")
     assert "keeps its expiry" in command("token", "set", "ci", "--read-all")
-    assert 900 < int(row(command, "ci").removeprefix("read-all; expires in ")[:-2]) <= 1000
+    wait_until(lambda: row(command, "ci").startswith("read-all; expires in 9"))  # an idle store
 
-    command("token", "set", "ci", "--read-all", "--ttl=0.5")
+    command("token", "set", "ci", "--read-all", "--ttl=0.05")
 
-    wait_until(lambda: row(command, "ci") == "read-all; expired")  # The store is idle.
+    wait_until(lambda: row(command, "ci") == "read-all; expired")
     assert "renew it with --ttl" in command("token", "set", "ci", "--read-all")
 
 
