@@ -15,7 +15,7 @@ from memberlist import (
     SendStream,
     UserStateReceived,
 )
-from memberlist.wire import codec
+from memberlist.wire import codec, lzw
 from memberlist.wire.codec import encode_compressed
 from memberlist.wire.streams import encode_user_message
 from tests.memberlist.stream_vocabulary import KEY, Wire, accepts
@@ -83,7 +83,7 @@ def test_only_a_payload_that_looks_random_skips_lzw(
     payload: bytes, passes: int, reliable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b = (member(name, encrypted=False) for name in "ab")
-    monkeypatch.setattr(codec, "compress", compress := Mock(wraps=codec.compress))
+    monkeypatch.setattr(codec, "compress", compress := Mock(wraps=lzw.compress))
 
     if reliable:
         assert send(a, b, payload)[1]

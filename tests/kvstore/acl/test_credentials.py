@@ -83,6 +83,9 @@ def test_an_invalid_credential_has_no_permission(end):
         assert replica.write(command, actor=TEAM).operation == "authenticate"
         assert replica.read(command, TEAM).operation == "authenticate"
     assert replica_access.identify(replica, "team's") is None
+    cause = replica.store.acl.explain(TEAM, "put", "a/x", now=replica.store.clock).cause
+    has_expired = type(end) is kv.SetToken and end.token.expires == 0
+    assert cause.name == ("TOKEN_EXPIRED" if has_expired else "TOKEN_UNKNOWN")
 
 
 @pytest.mark.parametrize("command", [kv.Put("a/x"), kv.Get("a/x"), kv.Put("r/x")])
