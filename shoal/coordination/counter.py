@@ -38,12 +38,12 @@ async def increment(store: Backend, key: str, by: int) -> int:
         if isinstance(native, Malformed) and native.field == "value":
             raise ValueError(native.reason)
         if not isinstance(native, Unsupported):  # otherwise store version 2 is not active yet
-            return int(expect(native, PutOk).entry.value)
+            return int(expect(native, PutOk, writes=True).entry.value)
     now = asyncio.get_running_loop().time
     value, conflicts, round_trip = None, 0, _ROUND_TRIP_MAX
     while True:
         began = now()
-        result = expect(await store.write(attempt(key, value, by)), TxnOk)
+        result = expect(await store.write(attempt(key, value, by)), TxnOk, writes=True)
         if result.branch:
             return int(expect(result.results[0], PutOk).entry.value)
         found = expect(result.results[0], GetOk)

@@ -31,7 +31,7 @@ async def test_a_writer_takes_part_in_the_recipes_of_its_prefix_only(cluster):
             await asyncio.sleep(60)  # The sessions are renewed.
             assert await store.queue("billing/mail").size() == 1
 
-        with pytest.raises(StoreRefused, match=r"needs write permission.*on 'search/a' is denied"):
+        with pytest.raises(StoreRefused, match="key write on 'search/a' is denied"):
             await store.lock("search/a").acquire()
 
 

@@ -1,5 +1,7 @@
 """Each refusal of a team's call says what the team lacks."""
 
+import re
+
 import pytest
 
 import kvstore as kv
@@ -54,6 +56,16 @@ async def messages(store, calls, kind=shoal.StoreRefused):
 
 
 @on_loop
+@pytest.mark.parametrize(("calls", "level"), [(READS, "read"), (WRITES, "write")])
+async def test_another_team_is_told_the_one_permission_that_it_lacks(calls, level):
+    async with Teams() as servers:
+        found = await messages(await servers.as_team("search"), calls)
+
+    pattern = rf"key {level} on '{NAME}[^']*' is denied by the default, as no rule covers it"
+    assert {name: text for name, text in found.items() if not re.fullmatch(pattern, text)} == {}
+
+
+@on_loop
 async def test_a_reader_is_told_that_it_may_not_write():
     async with Teams() as servers:
         found = await messages(await servers.as_team("reader"), WRITES)
@@ -87,5 +99,5 @@ async def test_a_full_prefix_is_named_with_its_quota():
 
         found = await messages(await servers.as_team("billing"), ADDITIONS, shoal.QuotaExceeded)
 
-    assert [name for name, text in found.items() if "'billing/'" not in text] == []
+    assert [name for name, text in found.items() if not text.startswith("'billing/'")] == []
     assert [name for name, text in found.items() if "quota of 0" not in text] == []

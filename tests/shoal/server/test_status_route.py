@@ -31,14 +31,15 @@ async def running():
 
 @on_loop
 async def test_a_monitor_gets_the_quotas_only_if_it_asks():
-    async with running() as (servers, _):
+    async with running() as (servers, server):
         plain = json.loads((await servers.get("/status", "monitor"))[1])
         full = json.loads((await servers.get("/status?quotas", "monitor"))[1])
         denied = await servers.get("/status?quotas", "billing")
+        assert 'token_calls_total{token="monitor"} 2\n' in server.metrics()
 
     assert (plain["release"], "quotas" in plain) == (release(), False)
     assert full["quotas"] == {"a/": {"keys": [1, None], "bytes": [4, 50]}}
-    assert denied[0] == 403
+    assert (denied[0], b"which --monitor gives" in denied[1]) == (403, True)
 
 
 @on_loop

@@ -40,15 +40,25 @@ class ServedCall:
         credential: The actor with which it runs, once it has passed the gate. It is None for a
             client that is trusted.
         is_checked: Whether the replica has caught up since the call arrived.
+        is_counted: Whether its token's metrics include it.
         request: What its `data` has stated, while it is in a group or after its screening.
     """
 
-    __slots__ = ("credential", "data", "is_checked", "is_whole", "kind", "request", "secret")
+    __slots__ = (
+        "credential",
+        "data",
+        "is_checked",
+        "is_counted",
+        "is_whole",
+        "kind",
+        "request",
+        "secret",
+    )
     credential: Credential | None
 
     def __init__(self, kind: str, data: bytes, secret: str, *, is_whole: bool = True) -> None:
         self.kind, self.data, self.secret, self.is_whole = kind, data, secret, is_whole
-        self.is_checked = False
+        self.is_checked = self.is_counted = False
         self.request: Any = None
 
 

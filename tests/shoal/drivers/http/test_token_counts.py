@@ -203,13 +203,17 @@ async def test_counting_adds_under_one_percent_to_the_function_calls(monkeypatch
             sys.setprofile(previous)
         return in_gate
 
+    def check_only(gate, call):
+        call.is_counted = True
+        check(gate, call)
+
     total = in_gate = 0
     check, code = Gate._check, Gate._check.__code__
     async with Teams() as servers:
         store = await servers.as_team("billing")
         await measure()
         counted = await measure()
-        monkeypatch.setattr(Gate, "_check", lambda gate, call, **_: check(gate, call, counts=False))
+        monkeypatch.setattr(Gate, "_check", check_only)
         uncounted = await measure()
 
     assert 0 < counted - uncounted <= total / 100
