@@ -36,7 +36,7 @@ def run(name: str, options: argparse.Namespace) -> int:
 
     async def work(store: Client, options: argparse.Namespace) -> int:
         nonlocal has_connected
-        has_connected, admin = True, store._backend.token_admin(store.lock)  # noqa: SLF001
+        has_connected, admin = True, store._backend.token_admin()  # noqa: SLF001
         code = await action(admin, store, options)
         if admin.is_open:
             print(_OPEN, file=sys.stderr)

@@ -29,7 +29,7 @@ def patience(monkeypatch, seconds):
 def declare(store, name="billing", hush=None, ttl=None, *, first=False, **rights):
     """Do what `shoal token set` does."""
     token = new_token(name, hush or "", **rights or {"write": "audit/"})
-    return store._backend.token_admin(store.lock).set(token, hush, first=first, ttl=ttl)
+    return store._backend.token_admin().set(token, hush, first=first, ttl=ttl)
 
 
 def intercept(store, kind, replacement):
