@@ -756,7 +756,10 @@ class SerfEvents:
         self._departure.begin()
 
     def rejoin(self, now: float) -> None:
-        """Rejoin the cluster after a `leave`. The caller must also call memberlist's `rejoin`."""
+        """Rejoin the cluster after a `leave`.
+
+        Before the next `poll`, also call memberlist's `rejoin`, and `resume` of any `Snapshot`.
+        """
         if self._shut_down:
             raise NotRunning("this member was shut down")
         core = self._core

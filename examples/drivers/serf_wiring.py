@@ -62,6 +62,13 @@ class Member:
         self.layer.join(seeds, now)
         self.serf.join_begun(now, ignore_old=True)
 
+    def come_back(self, seeds: Sequence[str], now: float) -> None:
+        """Join again after `serf.leave`, without a restart."""
+        self.serf.rejoin(now)
+        self.layer.rejoin(now)
+        self.snapshot.resume()
+        self.join(seeds, now)
+
     def next_timeout(self) -> float | None:
         """Return the time at which to call `pump` again."""
         times = self.layer.next_timeout(), self.serf.next_timeout()

@@ -146,6 +146,17 @@ def test_a_member_that_has_left_stays_away_after_a_restart():
     assert receivers(run(members, 10, 12), ml.JoinFinished) == []
 
 
+def test_a_member_that_has_come_back_rejoins_after_a_restart():
+    members = cluster()
+    members["c"].serf.leave(2.0)
+    list(run(members, 2, 10))
+    members["c"].come_back(["a"], 10.0)
+    list(run(members, 10, 12))
+    restarted = restart(members, "c", 12.0)
+    assert receivers(run(members, 12, 13), ml.JoinFinished) == ["c"]
+    assert len(restarted.serf.members) == 3
+
+
 def test_a_large_snapshot_is_compacted():
     disk = {"snapshot": b"clock: 1\n" * 20_000}
     members = cluster() | {"d": Member("d", Random(4), 2.0, disk)}
