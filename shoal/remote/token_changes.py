@@ -72,11 +72,12 @@ class Announcements:
                     others = [it for it in await self.read() if it.key in keys]
         return others
 
-    async def give_up_on(self, others: Iterable[Entry]) -> None:
-        """Spare later clients the wait for writes whose secrets must stay usable."""
-        for each in others:
-            if each.flags != _OVERDUE:
-                await self._store.write(Put(each.key, flags=_OVERDUE, keep_value=True))
+    async def give_up_on(self, others: Iterable[Entry]) -> list[str]:
+        """Spare later clients the wait for these writes, and return the newly overdue hashes."""
+        awaited = [it for it in others if it.flags != _OVERDUE]
+        for each in awaited:
+            await self._store.write(Put(each.key, flags=_OVERDUE, keep_value=True))
+        return [it.value.decode() for it in awaited]
 
     async def bar(self, others: list[Entry]) -> None:
         """Make the store refuse these writes. That fails for one that has been applied."""

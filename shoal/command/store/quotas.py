@@ -8,6 +8,7 @@ import json
 import sys
 from contextlib import suppress
 
+import kvstore as kv
 from kvstore.commands import DropQuota, SetQuota
 from kvstore.results import Ok
 from shoal.base.parsing.text import printable
@@ -16,11 +17,16 @@ from shoal.base.process.run import report_if_slow, run
 from shoal.base.process.terminal import table
 from shoal.command.flags import read_credentials
 from shoal.command.store.https_status import open_servers
-from shoal.command.store.servers import Failed, Servers
+from shoal.command.store.servers import Denied, Failed, Servers
 from shoal.coordination.backends.backend import expect
+from shoal.coordination.errors import StoreRefused
 from shoal.drivers.raft_driver.store import Usage, share
 from shoal.errors import Refused
 from shoal.remote.client import Client, connect
+
+
+class _MayNotList(Refused):
+    """Every server has refused the token."""
 
 
 def run_command(name: str, parser: Parser, options: argparse.Namespace) -> int:
@@ -51,8 +57,9 @@ async def _set(servers: Servers, store: Client, command: SetQuota) -> int:
 
 
 async def _drop(servers: Servers, store: Client, prefix: str) -> int:
-    if (found := await _quotas(servers)) is not None and prefix not in found:
-        raise Refused(f"there is no quota on {prefix!r}")
+    with suppress(_MayNotList):  # The next refusal names the permission that is needed.
+        if (found := await _quotas(servers)) is not None and prefix not in found:
+            raise Refused(f"there is no quota on {prefix!r}")
     await _execute(store, DropQuota(prefix))
     return 0
 
@@ -60,7 +67,12 @@ async def _drop(servers: Servers, store: Client, prefix: str) -> int:
 async def _execute(store: Client, command: SetQuota | DropQuota) -> None:
     with report_if_slow("waiting for the store"):
         async with store:
-            expect(await store.execute(command), Ok)
+            try:
+                expect(await store.execute(command), Ok)
+            except StoreRefused as error:
+                if not isinstance(error.refusal, kv.Denied | None):
+                    raise
+                raise Refused(f"{error}; changing a quota needs a token with --admin") from error
 
 
 def _print(quotas: dict[str, Usage]) -> None:
@@ -73,14 +85,14 @@ def _print(quotas: dict[str, Usage]) -> None:
 
 async def _quotas(servers: Servers) -> dict[str, Usage] | None:
     """Return the first list that a server sends, or None if only servers of 4.0.0 answer."""
-    failures = []
+    failures: dict[str, Failed] = {}
 
     async def ask(address: str) -> dict[str, Usage] | None:
         try:
             async with servers.get(address, "/status?quotas") as response:
                 return _decode(await response.read())
         except Failed as error:
-            failures.append(f"{address}: {error}")
+            failures[address] = error
             return None
 
     asking = [asyncio.create_task(ask(address)) for address in servers.addresses]
@@ -93,8 +105,10 @@ async def _quotas(servers: Servers) -> dict[str, Usage] | None:
         for task in asking:
             task.cancel()
         await asyncio.wait(asking)
-    if len(failures) == len(asking):
-        raise Refused(f"no server has listed the quotas: {'; '.join(sorted(failures))}")
+    if failures.keys() == {*servers.addresses}:
+        causes = "; ".join(sorted(f"{address}: {error}" for address, error in failures.items()))
+        kind = _MayNotList if all(isinstance(it, Denied) for it in failures.values()) else Refused
+        raise kind(f"no server has listed the quotas: {causes}")
     return None
 
 

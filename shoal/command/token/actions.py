@@ -24,6 +24,10 @@ from shoal.remote.token_admin import TokenAdmin
 _Action: TypeAlias = Callable[[TokenAdmin, Client, argparse.Namespace], Awaitable[int]]
 
 _OPEN = "warning: this server still gives a client without a token all rights"
+_OVERTAKEN = (
+    "warning: an earlier change of this token has not finished. If its command still runs, it can"
+    " overwrite this one: end it, and check `shoal token list`"
+)
 
 
 def run(name: str, options: argparse.Namespace) -> int:
@@ -93,6 +97,8 @@ async def _set(
         has_expired = before.clock is not None and old.expires <= before.clock
         line += "; it has expired: renew it with --ttl" if has_expired else "; it keeps its expiry"
     print(printable(line))
+    if admin.has_overtaken:
+        print(_OVERTAKEN, file=sys.stderr)
     return 0
 
 

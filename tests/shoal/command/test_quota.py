@@ -87,9 +87,10 @@ def test_a_monitor_may_only_list_and_a_team_not_even_that(command, server, monke
 
     monkeypatch.setenv("SHOAL_TOKEN", team)
     assert "`operator` read" in command("quota", "list", code=1)
-    assert "denied" in command("quota", "set", "a/", "--keys", "2", code=1)
+    assert "--admin" in command("quota", "set", "a/", "--keys", "2", code=1)
+    assert "--admin" in command("quota", "drop", "a/", code=1)
     monkeypatch.setenv("SHOAL_TOKEN", monitor)
-    assert "to write" in command("quota", "drop", "a\x1b[2J/", code=1)
+    assert "--admin" in command("quota", "drop", "a\x1b[2J/", code=1)
     assert rows(command("quota", "list"))[-1][0] == r"a\x1b[2J/"
 
 

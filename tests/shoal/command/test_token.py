@@ -120,6 +120,17 @@ def test_a_slip_is_refused_before_the_command_connects(command, words, text):
 
 
 @pytest.mark.usefixtures("teams")
+def test_an_import_writes_nothing_if_its_largest_value_is_denied(command, tmp_path, monkeypatch):
+    monkeypatch.setenv("SHOAL_TOKEN", command("token", "create", "t", "--write", "t/").strip())
+    (saved := tmp_path / "saved").write_text(
+        '[{"key": "t/small", "value": ""}, {"key": "u/larger", "value": "AAAA"}]'
+    )
+
+    assert "nothing was imported" in command("kv", "import", saved, "--accept-lower-tokens", code=1)
+    command("kv", "get", "t/small", code=1)
+
+
+@pytest.mark.usefixtures("teams")
 def test_set_creates_no_token_by_accident_and_replaces_no_secret(command, tmp_path):
     (file := tmp_path / "secret").write_text(new_secret())
 
@@ -127,7 +138,7 @@ def test_set_creates_no_token_by_accident_and_replaces_no_secret(command, tmp_pa
         return command("token", "set", name, "--monitor", "--secret-file", file, code=code)
 
     assert "no token 'biling'" in command("token", "set", "biling", "--monitor", code=1)
-    assert "exists" in declare("billing", 1)
+    assert "with another secret" in declare("billing", 1)
     assert declare("new", 0) == "new: monitor (before: no token)\n"
     assert "another token has this secret" in declare("twin", 1)
     assert (row(command, "billing"), row(command, "twin")) == ("read config/, write billing/", None)

@@ -242,6 +242,19 @@ async def test_a_paused_creation_cannot_replace_the_secret_of_a_later_one(monkey
 
 
 @on_loop
+async def test_a_change_that_overtakes_a_paused_one_knows_it(monkeypatch):
+    patience(monkeypatch, 0.05)
+    async with Teams() as servers:
+        slow, other = await servers.as_team("admin"), await servers.as_team("admin")
+        finish, admin = await paused(slow, declare(slow)), other._backend.token_admin()
+
+        for prefix, is_warned in ("one/", True), ("two/", False):
+            await admin.set(new_token("billing", "", write=prefix), None, first=False)
+            assert admin.has_overtaken is is_warned
+        await finish()
+
+
+@on_loop
 async def test_a_change_keeps_the_expiry_that_an_earlier_one_sets():
     async with Teams() as servers:
         one, other = await two(servers)
