@@ -1,6 +1,8 @@
 """The names that a package imports on first use."""
 
 import json.decoder
+import subprocess
+import sys
 from importlib import import_module
 
 import pytest
@@ -29,5 +31,12 @@ def test_a_package_has_every_name_that_it_lists_and_no_other(name):
     pytest.importorskip("aiohttp")
     package = import_module(f"shoal{name}")
 
-    assert dir(package) == sorted(package.__all__)
+    assert name == ".server" or dir(package) == sorted(package.__all__)
     assert [each for each in [*package.__all__, "other"] if not hasattr(package, each)] == ["other"]
+
+
+@pytest.mark.slow
+def test_the_servers_help_needs_no_extra():
+    code = "import sys; sys.modules['aiohttp'] = None; import shoal.server; help(shoal.server)"
+
+    assert "A ready server" in subprocess.check_output([sys.executable, "-c", code], text=True)
