@@ -9,6 +9,7 @@ import kvstore as kv
 from raft.statemachine import FailureCode
 from shoal.base.engine.release import release
 from shoal.drivers import RequestError
+from shoal.drivers.http.server.access.gate import Gate
 from shoal.server.routes import OperatorRoutes
 from tests.support.http_clients import on_loop
 from tests.support.token_servers import Teams, secret
@@ -55,6 +56,20 @@ async def test_only_the_quotas_need_a_quorum(monkeypatch):
 
     assert code == 503
     assert b"no leader is known" in text
+
+
+@on_loop
+async def test_a_server_that_cannot_check_a_token_says_why_it_is_not_ready(monkeypatch):
+    async def fail(*_, **__):
+        raise RequestError("try again", FailureCode.TIMEOUT)
+
+    async with running() as (servers, server):
+        monkeypatch.setattr(Gate, "decide", fail)
+        monkeypatch.setattr(server, "why_not_ready", lambda: "has not joined a cluster")
+
+        answer = await servers.get("/status", "unknown")
+
+    assert answer == (503, b"cannot check the token: has not joined a cluster\n")
 
 
 @on_loop
