@@ -18,6 +18,10 @@ LOGGER: Final = logging.getLogger("shoal.server")
 Job: TypeAlias = Callable[[DriverCoordinator], Awaitable[object]]
 
 
+class JobExited(Exception):
+    """Stands for the job's `SystemExit`, which would end the event loop before the server stops."""
+
+
 async def run_job(job: Job | None, store: DriverCoordinator, stopping: asyncio.Event) -> None:
     """Return once `stopping` is set and the job has ended, or raise its failure in a group."""
     async with asyncio.TaskGroup() as tasks:
@@ -38,9 +42,16 @@ async def _work(job: Job, store: DriverCoordinator, stopping: asyncio.Event) -> 
             LOGGER.warning("the job has got no answer, and begins again once this server is ready")
             await first_ready
             await job(store)
-    except Exception as error:
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is None or task.cancelling():
+            raise
+        LOGGER.warning("the job has ended with a cancellation; the server continues", exc_info=True)
+    except (Exception, SystemExit) as error:
         if server._has_retired:  # noqa: SLF001 - after an exit and a restart, it would rejoin
             LOGGER.warning("the job has ended after this server's retirement", exc_info=error)
+        elif isinstance(error, SystemExit):
+            raise JobExited(error.code) from error
         elif stopping.is_set() and _has_only(error, NotRunning, LockLost):
             LOGGER.info("the stop has ended the job")
         else:
