@@ -17,7 +17,7 @@ back_up() {
   admin reports-0 GET backup >backup.new &&
     kubectl exec -i reports-0 -- curl --fail --silent --show-error --unix-socket log/admin.sock \
       --data-binary @- localhost/check <backup.new | grep -x ok &&
-    mv backup.new backup
+    cp backup.new "backup.$(date +%F-%H%M%S)" && mv backup.new backup
 }
 
 retire() {
