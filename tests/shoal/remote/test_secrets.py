@@ -5,13 +5,14 @@ import socketserver
 import threading
 from contextlib import suppress
 
+import aiohttp
 import pytest
 
 import shoal.sync
 from raft.sessions import CommandFailed
 from shoal.command.main import main
 from shoal.drivers.http import HttpClient
-from shoal.drivers.http.client.pool import NoUpgrade
+from shoal.drivers.http.client.pool import NoUpgrade, describe_failure
 from shoal.drivers.http.client.urls import NamedUrls
 from tests.support.http_clients import COUNT, READ, Cluster, on_loop
 
@@ -202,3 +203,7 @@ async def test_a_url_with_a_query_string_still_reaches_its_server():
         await client.submit(COUNT)
 
         assert await client.query(READ)
+
+
+def test_a_failure_without_a_response_keeps_its_text():
+    assert describe_failure(aiohttp.ClientOSError(104, "reset")) == "[Errno 104] reset"
