@@ -22,8 +22,10 @@ from kvstore import (
 )
 from kvstore.durations import Milliseconds
 from tests.kvstore.replicas import at_level
+from tests.support.profiling import no_collections
 
 
+@no_collections()
 def calls_of(function):
     names = []
     previous = sys.getprofile()

@@ -6,8 +6,10 @@ from memberlist import Node
 from memberlist.wire.codec import encode_ping, known_node_states
 from memberlist.wire.streams import encode_push_pull
 from tests.memberlist.vocabulary import address, machine
+from tests.support.profiling import no_collections
 
 
+@no_collections()
 def python_calls(function, *arguments):
     events = []
     before = sys.getprofile()

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import gc
 import sys
 import tracemalloc
 from collections.abc import Callable
 from types import FrameType
 
+from tests.support.profiling import no_collections
 
+
+@no_collections()
 def calls_of(work: Callable[[], object]) -> int:
     """Return the number of function calls that `work()` makes, including calls of C functions."""
     count = 0
@@ -17,15 +19,12 @@ def calls_of(work: Callable[[], object]) -> int:
         nonlocal count
         count += event in ("call", "c_call")
 
-    before, collects = sys.getprofile(), gc.isenabled()
-    gc.disable()  # A collection would run other tests' finalizers and callbacks.
+    before = sys.getprofile()
     sys.setprofile(note)
     try:
         work()
     finally:
         sys.setprofile(before)
-        if collects:
-            gc.enable()
     return count
 
 

@@ -10,6 +10,7 @@ from raft.statemachine import Extended
 from shoal.drivers.http.server.access.gate import Gate
 from shoal.drivers.http.wire.tokens import new_token
 from tests.support.http_clients import on_loop
+from tests.support.profiling import no_collections
 from tests.support.raft_drivers import alone
 from tests.support.store_clients import until
 from tests.support.token_servers import Echo, Teams, request, secret
@@ -197,8 +198,9 @@ async def test_counting_adds_under_one_percent_to_the_function_calls(monkeypatch
         previous = sys.getprofile()
         sys.setprofile(profile)
         try:
-            for _ in range(50):
-                await store.get("billing/x", stale=True)
+            with no_collections():
+                for _ in range(50):
+                    await store.get("billing/x", stale=True)
         finally:
             sys.setprofile(previous)
         return in_gate
