@@ -12,6 +12,7 @@ from kvstore import replica_access
 from kvstore.acl.credentials import credential_for, recipe_of, stored_hash
 from kvstore.codec.codec import with_credential
 from kvstore.keys import prefix_end
+from kvstore.replica_queries import readable_part
 from tests.kvstore.comparing import plain
 from tests.kvstore.replicas import Driven, at_level
 
@@ -529,3 +530,19 @@ def test_no_sequence_of_commands_reads_or_changes_anything_outside_the_rules(see
         if number % 250 == 0:
             second = Driven().install(second)
     assert passed > 60
+
+
+def test_a_port_finds_a_token_by_its_name_or_its_secret():
+    replica = shared()
+
+    assert replica_access.find_token(replica, "team").rules == RULES
+    assert replica_access.find_token(replica, "other") is None
+    assert [replica_access.has_secret(replica, it) for it in ("team's", "team")] == [True, False]
+
+
+def test_the_readable_part_of_a_range_is_0_only_for_all_of_it():
+    replica, revoked = shared(), credential_for("gone", "gone's")
+    parts = [readable_part(replica, it, "", None) for it in (ADMIN, TEAM, READER, revoked)]
+
+    assert (parts[0], len({*parts})) == (0, 4)
+    assert readable_part(replica, TEAM, "a/", "a0") == 0
