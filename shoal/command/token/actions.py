@@ -106,7 +106,7 @@ async def _list(admin: TokenAdmin, store: Client, _: argparse.Namespace) -> int:
     listing = await admin.listing()
     expiries = (it.expires or 0 for it in listing.tokens.values())
     if listing.clock is not None and max(expiries, default=0) > listing.clock:
-        await store.execute(kv.Noop())  # The clock of an idle store stands still.
+        await store.execute(kv.Noop())  # The clock advances only with a write.
         listing = await admin.listing()
     rows = [
         [printable(name), printable(rights(token)) + _life(token, listing.clock)]
