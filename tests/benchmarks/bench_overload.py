@@ -776,8 +776,13 @@ ROWS = {
 def table(is_quick):
     yield "Load", "Goodput", "Recovery"
     for name in ["stall"] if is_quick else ROWS:
-        results = [measure(name, seed) for seed in ([1] if is_quick else [1, 2, 3])]
+        is_erratic = name == "lock_per_request"  # Its goodput depends mostly on the seed.
+        seeds = 1 if is_quick else 6 if is_erratic else 3
+        results = [measure(name, seed) for seed in range(1, seeds + 1)]
         good, _, _, recovery = cells(results)
+        if is_erratic:
+            shares = [100 * each["good"] for each in results]
+            good = f"{min(shares):.0f} to {max(shares):.0f} %"
         yield ROWS[name], good, recovery
 
 
