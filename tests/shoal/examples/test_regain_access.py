@@ -1,4 +1,4 @@
-"""The program of `docs/operations/recover.md` that adds a token to a backup."""
+"""The program of `docs/operations/rare-recoveries.md` that adds a token to a backup."""
 
 import asyncio
 from contextlib import chdir
@@ -11,7 +11,7 @@ from tests.support.driver_recipes import Rig, run_virtually
 from tests.support.guide_service import block
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
-PROGRAM = block("operations/recover.md", "switch_off")
+PROGRAM = block("operations/rare-recoveries.md", "switch_off")
 
 
 def extended(replica=None):

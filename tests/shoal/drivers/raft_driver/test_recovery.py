@@ -1,4 +1,4 @@
-"""The steps of `docs/operations/recover.md`, on a `RaftDriver` in virtual time."""
+"""The steps of `docs/operations/rare-recoveries.md`, on a `RaftDriver` in virtual time."""
 
 import asyncio
 from contextlib import suppress
