@@ -1,6 +1,5 @@
 """The work that small commands do, counted as calls of Python functions."""
 
-import sys
 from functools import partial
 from random import Random
 
@@ -22,19 +21,7 @@ from kvstore import (
 )
 from kvstore.durations import Milliseconds
 from tests.kvstore.replicas import at_level
-from tests.support.profiling import no_collections
-
-
-@no_collections()
-def calls_of(function):
-    names = []
-    previous = sys.getprofile()
-    sys.setprofile(lambda frame, event, _: event == "call" and names.append(frame.f_code.co_name))
-    try:
-        function()
-    finally:
-        sys.setprofile(previous)
-    return names
+from tests.support.profiling import calls_of
 
 
 @pytest.fixture

@@ -1,24 +1,10 @@
 """The cost of the hot paths, counted in calls of Python functions."""
 
-import sys
-
 from memberlist import Node
-from memberlist.wire.codec import encode_ping, known_node_states
+from memberlist.wire.codec import encode_ping
 from memberlist.wire.streams import encode_push_pull
 from tests.memberlist.vocabulary import address, machine
-from tests.support.profiling import no_collections
-
-
-@no_collections()
-def python_calls(function, *arguments):
-    events = []
-    before = sys.getprofile()
-    sys.setprofile(lambda frame, event, argument: events.append(event))
-    try:
-        function(*arguments)
-    finally:
-        sys.setprofile(before)
-    return events.count("call")
+from tests.support.profiling import calls_of
 
 
 def test_a_ping_from_a_known_prober_takes_twenty_calls():
@@ -26,7 +12,7 @@ def test_a_ping_from_a_known_prober_takes_twenty_calls():
     first, second = (encode_ping(number, "a", address("b"), "b") for number in (70_000, 70_001))
     member.receive_datagram(first, address("b"), 9.0)
 
-    assert python_calls(member.receive_datagram, second, address("b"), 9.0) <= 20
+    assert len(calls_of(member.receive_datagram, second, address("b"), 9.0)) <= 20
 
 
 def test_an_unknown_member_in_a_push_pull_takes_at_most_eight_calls():
@@ -36,8 +22,7 @@ def test_an_unknown_member_in_a_push_pull_takes_at_most_eight_calls():
         for number in range(250)
     ]
     state = encode_push_pull(False, nodes, b"")
-    known_node_states.recent.clear()
     stream = member.stream_accepted(address("b"), 9.0)
 
-    assert python_calls(member.stream_received, stream, state, 9.0) <= 8 * len(nodes)
+    assert len(calls_of(member.stream_received, stream, state, 9.0)) <= 8 * len(nodes)
     assert len(member.members) == 251

@@ -17,6 +17,7 @@ from memberlist.wire.memo import MEMO_SIZE_MIN, Memo
 from shoal import SerfAgent
 from shoal.disk import SerfSnapshot
 from shoal.runtime.member.ring import Ring
+from tests.support.profiling import isolated
 
 pytestmark = pytest.mark.simulation
 
@@ -61,12 +62,12 @@ def count_lines(function):
         return trace
 
     function()
-    gc.collect()  # so that no finalizer is counted
-    sys.settrace(trace)
-    try:
-        function()
-    finally:
-        sys.settrace(previous)
+    with isolated():
+        sys.settrace(trace)
+        try:
+            function()
+        finally:
+            sys.settrace(previous)
     return events.count("line")
 
 

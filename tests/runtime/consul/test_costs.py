@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Iterator
 from random import Random
-from types import FrameType
 from typing import Any, cast
 
 import pytest
@@ -32,6 +30,7 @@ from shoal.runtime.servers.consul.state.tree import Record, decode
 from tests.runtime.consul.replica import State
 from tests.support.consul.catalog import Catalog, described_query, described_session
 from tests.support.consul.registration import register
+from tests.support.profiling import calls_of
 
 pytestmark = pytest.mark.real_time
 
@@ -200,21 +199,11 @@ def test_an_agent_examines_only_changed_services() -> None:
         assert not sync.local.checks
         return taker.written
 
-    costs = []
+    costs, written = [], []
     for size in (10, 100):
-        calls = 0
-
-        def count(_: FrameType, event: str, __: object) -> None:
-            nonlocal calls
-            calls += event == "call"
-
-        sys.setprofile(count)
-        try:
-            written = asyncio.run(register_and_remove(size))
-        finally:
-            sys.setprofile(None)
-        assert written == 1 + 3 * size
-        costs.append(calls)
+        calls = calls_of(lambda size: written.append(asyncio.run(register_and_remove(size))), size)
+        assert written[-1] == 1 + 3 * size
+        costs.append(len(calls))
 
     assert 0 < costs[1] <= 11 * costs[0]
 

@@ -1,7 +1,6 @@
 """The log entries, Raft messages, syncs and calls of a write, a lock and a job, in virtual time."""
 
 import asyncio
-import sys
 from collections import Counter
 from itertools import count
 
@@ -11,6 +10,7 @@ import shoal
 from raft import Config, SendMessage
 from shoal.runtime.node.server.log_writer import LogWriter
 from shoal.runtime.node.server.server import StoreServer
+from tests.support.profiling import profiled
 from tests.support.simulated_store import URL, with_servers
 
 pytestmark = pytest.mark.slow
@@ -93,15 +93,12 @@ def test_the_function_calls_of_three_servers_for_a_put(callers, calls_max):
             counts[-1] += package in {"shoal", "raft", "kvstore"} and "testing" not in rest
 
     async def story(cluster, nodes):
-        leader, before = next(iter(nodes.values())), sys.getprofile()
+        leader = next(iter(nodes.values()))
         for _ in range(6):
             counts.append(0)
-            sys.setprofile(note)
-            try:
+            with profiled(note):
                 await asyncio.gather(*(put(leader) for _ in range(callers)))
                 await asyncio.sleep(0.02)  # the followers apply the entry
-            finally:
-                sys.setprofile(before)
 
     with_servers(story, consensus=QUIET)
 

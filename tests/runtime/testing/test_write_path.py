@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import sys
 from contextlib import suppress
 from uuid import uuid4
 
@@ -21,6 +20,7 @@ from shoal.runtime.node.wire.responses import Gone
 from shoal.testing.runner.decorator import Failed
 from shoal.testing.sim.fault_plan import Fault
 from tests.runtime.testing.support import simulate
+from tests.support.profiling import profiled
 
 pytestmark = pytest.mark.slow
 
@@ -48,12 +48,9 @@ def test_a_short_simulation_runs_the_production_write_and_read_paths():
             assert await node.get(name) == await node.get(name, stale=True) == entry
             await asyncio.Future()
 
-    called, previous = set(), sys.getprofile()
-    sys.setprofile(lambda frame, *_: called.add(frame.f_code))
-    try:
+    called = set()
+    with profiled(lambda frame, *_: called.add(frame.f_code)):
         simulate(main, hosts=3, seconds=5)
-    finally:
-        sys.setprofile(previous)
 
     assert [each.__qualname__ for each in PATH if each.__code__ not in called] == []
 

@@ -1,8 +1,6 @@
 """Push/pull states: their contents, and the bounded cost of a malicious state."""
 
 import struct
-import sys
-import tracemalloc
 from contextlib import suppress
 
 import pytest
@@ -20,7 +18,9 @@ from serfevents.wire.states import (
     encode_state,
     in_ltime_order,
 )
+from tests.raft.effort import peak_of
 from tests.serfevents.vocabulary import event
+from tests.support.profiling import profiled
 
 
 def decoded(
@@ -220,16 +220,13 @@ def test_a_hostile_state_costs_few_calls_and_a_few_times_its_size(kind: str, siz
         nonlocal calls
         calls += what == "call"
 
-    tracemalloc.start()
-    sys.setprofile(count)
-    try:
+    def decode() -> None:
         with suppress(DecodeError):
             decoded(data, size_max=len(data), members_max=100_000, events_size_max=1 << 16)
         decode_clocks(data)
-    finally:
-        sys.setprofile(None)
-        peak = tracemalloc.get_traced_memory()[1]
-        tracemalloc.stop()
+
+    with profiled(count):
+        peak = peak_of(decode)
 
     assert calls < 8 * min(size // 64, SLOTS_MAX)
     assert peak < 4 * size

@@ -2,7 +2,10 @@
 
 import sys
 
+from tests.support.profiling import isolated
 
+
+@isolated()
 def lines_of(function):
     count = 0
 

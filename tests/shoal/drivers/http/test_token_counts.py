@@ -1,7 +1,6 @@
 """The metrics count the calls of each valid token."""
 
 import re
-import sys
 
 import pytest
 
@@ -10,7 +9,7 @@ from raft.statemachine import Extended
 from shoal.drivers.http.server.access.gate import Gate
 from shoal.drivers.http.wire.tokens import new_token
 from tests.support.http_clients import on_loop
-from tests.support.profiling import no_collections
+from tests.support.profiling import profiled
 from tests.support.raft_drivers import alone
 from tests.support.store_clients import until
 from tests.support.token_servers import Echo, Teams, request, secret
@@ -195,14 +194,9 @@ async def test_counting_adds_under_one_percent_to_the_function_calls(monkeypatch
     async def measure():
         nonlocal total, in_gate
         total = in_gate = 0
-        previous = sys.getprofile()
-        sys.setprofile(profile)
-        try:
-            with no_collections():
-                for _ in range(50):
-                    await store.get("billing/x", stale=True)
-        finally:
-            sys.setprofile(previous)
+        with profiled(profile):
+            for _ in range(50):
+                await store.get("billing/x", stale=True)
         return in_gate
 
     def check_only(gate, call):
