@@ -9,7 +9,8 @@ class Milliseconds(int):
     """A whole number of milliseconds: the type of every `ttl` and `lock_delay`.
 
     `seconds` returns one, and so do the entries, sessions and configuration of a store. It
-    compares, prints and is encoded as an `int`.
+    compares, prints and is encoded as an `int`. `Put(key, value, ttl=entry.ttl)` therefore works.
+    Wrap a number that you have computed, as in `Milliseconds(entry.expires - store.clock)`.
 
     The sum or difference of two durations is a duration. So is a duration that is multiplied or
     divided by an integer, unless the divisor is a multiple of 1,000, which converts it to a larger

@@ -64,7 +64,8 @@ class Entry(NamedTuple):
             `cas` field) compares its expected revision with this value.
         version: 1 when the key is created. Each later revision that changes the key adds 1.
         lock_count: Number of times that the key has been locked since its creation. With
-            `Config.writes_reset_locks`, a `Put` resets the count to 0.
+            `Config.writes_reset_locks`, a `Put` resets the count to 0. It is no fencing token,
+            because it restarts when the key is deleted.
         lock_session: The ID of the session that holds the key's lock, or "" if the key is not
             locked.
         lock_revision: The revision at which the current lock was acquired, or 0 if the key is not

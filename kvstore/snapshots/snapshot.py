@@ -51,7 +51,10 @@ rows, and new sections that are flagged as optional. A reader ignores the additi
 know, so such additions must not affect the result of any command. An addition that an older reader
 cannot safely ignore requires a new `Config.feature_level`. A reader rejects a snapshot whose
 feature level is higher than the reader supports, with an error that names the level. A new major
-version has a different magic number. Minor version 1 added the digest.
+version has a different magic number, which a reader rejects with `DecodeError("unsupported")`.
+
+The current version is 1.1. The major version is the magic number's last byte, and the minor version
+is in the header. Minor version 1 added the digest. A reader skips the digest of a newer one.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ import pytest
 
 import kvstore as kv
 from raft.statemachine import Extended, for_extension
-from tests.manual import blocks, page
+from tests.manual import blocks
 
 GUIDE = "../kvstore/README.md"
 
@@ -20,7 +20,7 @@ def test_the_example_prints_its_output(capsys):
 
 
 def test_an_early_request_has_the_documented_result():
-    expected = eval(re.search(r"its result equals `(.*?)`", page("reference/kvstore.md"))[1])
+    expected = eval(re.search(r"result equals\s+`(.*?)`", kv.Replica.__doc__)[1], vars(kv).copy())
     both = Extended(kv.Replica(), kv.Replica(), from_version=2)
 
     assert both.apply(1, for_extension(b"x"), 1) == both.query(for_extension(b""), 1) == expected

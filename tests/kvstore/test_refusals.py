@@ -99,7 +99,8 @@ def test_the_manual_names_every_command_and_what_to_do_about_every_refusal() -> 
 
     kinds = [one for one in Refusal.__subclasses__() if one.__module__ == refusals.__name__]
 
-    assert [one.code for one in kinds if f"`{one.code}`" not in table] == []
+    assert [one.code for one in kinds if f"`{one.__name__}`" not in table] == []
+    assert [one.code for one in kinds if "Remedy: " not in str(one.__doc__)] == []
     left_out = {Noop, DropPolicy, DropRole, DropToken, Unknown}
     assert [
         one.__name__
