@@ -111,7 +111,8 @@ class Memberlist:
         address: The IP and port at which peers reach this member by UDP and TCP. Pass None for a
             transport that delivers messages to named peers. With such a transport, the member
             requests I/O only through `SendMessage`, and receives data only through
-            `receive_message`. Each member's address is then `(name, 0)`.
+            `receive_message`. Each member's address is then `(name, 0)`, there is no TCP probe, and
+            `config.allowed_networks` raises `ValueError`.
         config: The settings; the default equals `Config.lan()`.
         rng: The only source of randomness in the protocol: `Random()` in production, a seeded
             generator in tests. The member takes one number from `rng`, and seeds a private
@@ -126,6 +127,8 @@ class Memberlist:
             empty, nothing is encrypted.
         entropy: Returns random bytes for nonces. The default is the operating system's generator.
         user_state: Returns the application state for a push/pull; its argument is True for a join.
+            A result over `config.user_state_size_max` is omitted, with `PacketRejected`. A peer's
+            oversized state fails the exchange, with `StreamRejected`.
         accept: Called with each alive record that would add or update another member. Return False
             to reject the record.
         accept_merge: Called with the peer's member records during a join, whichever side is
@@ -519,8 +522,11 @@ class Memberlist:
                 responds. A seed that does not respond is skipped, because another cluster may now
                 use that address.
             remember: Whether to remember the seeds, and retry them periodically to heal a
-                partition. If `names` is given, each seed is remembered as a member with that name,
-                not just as an address.
+                partition. A seed is retried until it has been joined, or has failed for
+                `config.remembered_time`. A host name, which can resolve to new members, is also
+                retried after a join, and a member without live peers retries all its seeds. If
+                `names` is given, each seed is remembered as a member with that name, not just as an
+                address.
 
         Raises:
             ValueError: `seeds` is empty or contains an invalid address. If `names` is given, the
@@ -745,7 +751,8 @@ class Memberlist:
 
         Args:
             to: A member's name. A best-effort message (`reliable=False`) may instead be sent to an
-                address, which need not belong to a known member.
+                address, which need not belong to a known member. Do not pass a host name, because
+                the driver would block while it resolves the name.
             payload: The data. A best-effort payload must fit in a packet, and a reliable payload
                 must not exceed `config.user_message_size_max`.
             now: The current time.

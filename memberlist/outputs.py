@@ -287,6 +287,8 @@ class MemberForgotten:
     A member is removed `Config.gossip_to_the_dead_time` seconds after its death or departure, or
     when `Memberlist.forget` is called. If the local member itself leaves the cluster, all dead and
     departed members are removed, but this event is not emitted.
+
+    Discard your own data about the member at this event.
     """
 
     node: Node
@@ -315,6 +317,8 @@ class NameConflict:
     existing address. If the name is the local member's own, the conflict is confirmed when the
     other address responds. The local member table keeps the existing address.
 
+    Rename one of the two processes.
+
     Attributes:
         existing: The record in the local table.
         other: The rejected record, which has the same name and a different address.
@@ -329,7 +333,7 @@ class AccusationRefuted:
     """The local member refuted a gossip message about itself by increasing its incarnation.
 
     The message claimed that the local member is suspect or dead, or contained a wrong record of the
-    local member.
+    local member. If this event is frequent, the process stalls or the network loses packets.
 
     Attributes:
         accuser: The name of the member that made the claim. An alive message or a push/pull record
@@ -378,7 +382,7 @@ class DatagramsBlocked:
     """A member acknowledged a probe only over TCP, so UDP may be blocked in either direction.
 
     The event is emitted for every probe in which only the TCP ping succeeds. Without the TCP ping,
-    the probed member would have been suspected.
+    the probed member would have been suspected. Allow UDP in both directions.
     """
 
     probe: ProbeRecord
@@ -393,9 +397,9 @@ class AddressUnreachable:
     suspect or dead. Second, no packet and no inbound stream has arrived since the previous
     refutation (for the first refutation, since startup).
 
-    If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing
-    port mapping causes the same event. A restart can cause it once, if peers consider the member
-    dead.
+    A restart can cause the event once, if peers consider the member dead. If it repeats, open the
+    firewall or add the missing port mapping. If the advertised address is wrong, call
+    `Memberlist.update_address`.
 
     Attributes:
         address: This member's advertised address.
