@@ -122,13 +122,24 @@ class Cluster(Checks):
     ) -> None:
         """Run a program on every host for `virtual_minutes`, while faults are injected.
 
-        A process is restarted if it is killed, exits with a non-zero code, or raises an error that
-        a fault can cause. Those errors are `ShoalError`, `OSError` (which includes `TimeoutError`),
-        `CancelledError`, and the connection errors of asyncio, `http.client`, aiohttp, AnyIO,
-        HTTPX and websockets. An exception group of those errors also causes a restart. Any other
-        `Exception` fails the test. The test also fails if a crash loop is detected, or if the
-        program raises `SystemExit(2)`, which signals a rejected command line. The processes keep
-        running after this method has returned.
+        A process is restarted if it is killed. It is also restarted, after one second, if it exits
+        with a non-zero code, or raises an error that a fault can cause. Those errors are
+        `ShoalError`, `OSError` (which includes `TimeoutError`), `CancelledError`, and the
+        connection errors of asyncio, `http.client`, aiohttp, AnyIO, HTTPX and websockets, and
+        exception groups of these. In an unawaited task, such an error ends only the task, and the
+        summary counts it.
+
+        Any other `Exception` from `main` fails the test, as does `SystemExit(2)`, which signals a
+        rejected command line. On a loop without an exception handler, so does such an exception in
+        a callback, or in an unawaited task whose process is not killed within five seconds.
+
+        A crash loop fails the test too: three failures with one type of error after the last fault.
+        Once `main` has returned on a host, `ShoalError`, `ConnectionError` and `TimeoutError` do
+        not count towards it.
+
+        When `main` returns, its tasks are cancelled. It runs again after a fault restarts its host,
+        or at the next `run` or `deploy`. The other processes keep running after this method has
+        returned.
 
         If the test calls `run` again with the same program, that program keeps running. If the test
         passes a different program, it replaces the running one on all hosts at once; see `deploy`.

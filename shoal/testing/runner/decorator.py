@@ -81,8 +81,15 @@ def faults(
 ) -> Callable[..., Any]:
     """Turn an async function that takes a `Cluster` into a test that runs once for each seed.
 
-    The test runner supplies the function's other parameters, such as fixtures and `self`. After the
-    last seed, the test prints a summary of the faults that were injected.
+    The test runner supplies the function's other parameters, such as fixtures and `self`. Each seed
+    gets its own `tmp_path`. Other fixtures are created once; before each seed, their lists,
+    dictionaries, sets, mocks and instances of your own classes are reset.
+
+    On Linux, ten or more seeds run in parallel, unless pytest-xdist or other threads are running.
+    After the last seed, the test prints a summary of the faults that were injected.
+
+    After a failure, the test searches briefly for fewer faults that cause it. `SHOAL_SEED=7`
+    repeats one seed, and `SHOAL_SEED=7:0,3` only its listed faults. Neither checks `sometimes`.
 
     Args:
         test: The function, if the decorator is used without parentheses.
@@ -92,7 +99,8 @@ def faults(
         picture: The path of the HTML page to write if the test fails; the page replays the failure.
         without: The kinds of faults to leave out, such as `["disk"]`.
         check_determinism: Run each seed twice, and fail at the first event that differs between the
-            two runs. `SHOAL_CHECK_DETERMINISM=1` enables this for all tests.
+            two runs. `SHOAL_CHECK_DETERMINISM=1` enables this for all tests, and no value of that
+            variable disables it.
 
     Raises:
         ValueError: There is no server or no seed, or `without` contains an unknown kind.
