@@ -69,7 +69,10 @@ def _add_place(parser: Parser, schemes: str) -> None:
         f"(default: $SHOAL_AT, or {DEFAULT_AT})",
     )
     if "https" in schemes:
-        parser.epilog = "With https://, $SHOAL_TOKEN is your token's secret."
+        parser.epilog = (
+            "With https:// and http://, $SHOAL_TOKEN is your token's secret. If you have set a TLS "
+            "file, http:// sends the secret only to localhost or a loopback address."
+        )
     about = "for shoal://: the cluster's encryption key (default: $SHOAL_KEY)"
     add("--key", type=secrets, metavar="BASE64", help=about)
     for name, what in _TLS_FILES.items():

@@ -17,6 +17,14 @@ COMMANDS = {
     "drop": "remove a prefix's quota",
 }
 
+#: What each command's `--help` says after its summary.
+_DETAILS = {
+    "set": "An omitted limit is removed, and a limit is at least 1. The command prints the use, "
+    "and warns if the quota is already full.",
+    "list": "This needs a majority, and one server in the URL that is newer than Shoal 4.0.0.",
+    "drop": "The exit code is 1 if `list` does not show it.",
+}
+
 
 def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
@@ -42,12 +50,16 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _parser(name: str, program: str) -> Parser:
-    parser = Parser(prog=f"{program} {name}", description=f"{COMMANDS[name].capitalize()}.")
+    description = f"{COMMANDS[name].capitalize()}. {_DETAILS[name]}"
+    parser = Parser(prog=f"{program} {name}", description=description)
     if name == "set":
         target = parser.add_mutually_exclusive_group(required=True)
-        target.add_argument("prefix", type=_prefix, nargs="?", metavar="PREFIX", help="the keys")
-        target.add_argument("--store", action="store_true", help="the whole store, instead")
-        parser.add_argument("--bytes", type=_size, metavar="SIZE", help="such as 64MiB")
+        about = "the keys' prefix, which ends with a slash"
+        target.add_argument("prefix", type=_prefix, nargs="?", metavar="PREFIX", help=about)
+        about = "the whole store, instead; needs --bytes"
+        target.add_argument("--store", action="store_true", help=about)
+        about = "such as 64MiB (64 * 2**20 bytes) or 64MB (64 * 10**6), in upper or lower case"
+        parser.add_argument("--bytes", type=_size, metavar="SIZE", help=about)
         parser.add_argument("--keys", type=_keys, metavar="N", help="the number of keys")
     elif name == "drop":
         parser.add_argument("prefix", type=_prefix, metavar="PREFIX", help="as `list` shows it")

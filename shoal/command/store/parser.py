@@ -21,7 +21,12 @@ def status(parser: Parser, arguments: Sequence[str]) -> int:
         "List each server with its role, its progress and its problems. The exit code is 1 "
         "without a quorum, or if the servers belong to different clusters."
     )
-    parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
+    about = (
+        "print JSON instead of a table. With https://, each address has the fields of its "
+        "ServerStatus and its `release`; one without a usable response has only `is_ready`, "
+        "`is_denied` and `problems`"
+    )
+    parser.add_argument("--json", action="store_true", help=about)
     add_cluster(parser, _SCHEMES)
     return _run("status", "cluster", parser, parser.parse_args(arguments))
 
@@ -31,9 +36,16 @@ def backup(parser: Parser, arguments: Sequence[str]) -> int:
     parser.description = (
         "Write a consistent backup of a running cluster, with every write that was acknowledged "
         "before the command started. An existing FILE is replaced only by a complete backup. The "
-        "file is not encrypted."
+        "file is not encrypted. With https://, the command refuses if the servers that answer "
+        "belong to different clusters, or if only some deny access. It tries them one at a time, "
+        "and moves on if one refuses, sends a damaged backup, or is silent for --timeout seconds."
     )
-    parser.add_argument("file", type=text, metavar="FILE", help="the backup; - for standard output")
+    about = (
+        "the backup; - for standard output. With https://, output is first verified in a temporary "
+        "file, and an unrelated cluster's backup in FILE is kept as FILE.CLUSTER. If that name has "
+        "anything but an older backup of the same cluster, the copy becomes FILE.CLUSTER.2"
+    )
+    parser.add_argument("file", type=text, metavar="FILE", help=about)
     about = "copy one server's state without a quorum; it may lack acknowledged writes"
     parser.add_argument("--stale", action="store_true", help=about)
     add_cluster(parser, _SCHEMES)

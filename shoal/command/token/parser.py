@@ -16,6 +16,20 @@ COMMANDS = {
     "revoke": "remove a token",
 }
 
+#: What each command's `--help` says after its summary.
+_DETAILS = {
+    "create": "Of two creations of one name, one fails.",
+    "set": "Pass at least one right. The token keeps its secret, and the command prints the old "
+    "rights. If another `set` of the token is under way, a change waits up to 5 seconds for it, "
+    "and then continues with a warning.",
+    "list": "A token with a lifetime shows `expired`, or the seconds that are left.",
+    "revoke": "The exit code is 1 if there is no such token. If a `set` of the token is under way, "
+    "the command removes the token, and waits one second for the `set`. It then bars the secret, "
+    "so that the store refuses the late write, and every later `set` with that secret. The refusal "
+    "names the command that lifts the bar. In the servers' logs, a bar is an expired token whose "
+    "name begins with `shoal.barred.`.",
+}
+
 
 def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
@@ -38,24 +52,42 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _parser(name: str, program: str) -> Parser:
-    parser = Parser(prog=f"{program} {name}", description=f"{COMMANDS[name].capitalize()}.")
+    description = f"{COMMANDS[name].capitalize()}. {_DETAILS[name]}"
+    parser = Parser(prog=f"{program} {name}", description=description)
     add = parser.add_argument
     if name != "list":
         add("name", type=utf8, metavar="NAME", help="the token's public name")
     if name == "set":
-        about = "create the token if it is missing, with this secret; - for standard input"
+        about = (
+            "create the token with this secret if it is missing, and refuse if it has another; - "
+            "for standard input. FILE has only a secret from `create`, in UTF-8, or in UTF-16 with "
+            "a byte-order mark. With --first, a command whose $SHOAL_TOKEN is refused tries "
+            "without a token, and then with this secret"
+        )
         add("--secret-file", metavar="FILE", help=about)
     if name in ("create", "set"):
-        for flag, verb in ("write", "use"), ("read", "observe"):
-            about = f"it may {flag} the keys, and {verb} the recipes, under PREFIX (repeatable)"
+        for flag, may, verb in ("write", "read and write", "use"), ("read", "read", "observe"):
+            about = (
+                f"it may {may} the keys, and {verb} the recipes, under PREFIX, which ends with a "
+                "slash (repeatable)"
+            )
             add(f"--{flag}", type=utf8, action="append", default=[], metavar="PREFIX", help=about)
-        about = "it may write the one key NAME, and use the lock with that name (repeatable)"
+        about = (
+            "it may read and write the one key NAME, and use the lock, election or semaphore with "
+            "that name; a queue needs a prefix (repeatable)"
+        )
         add("--write-name", type=utf8, action="append", default=[], metavar="NAME", help=about)
         add("--read-all", action="store_true", help="it may read every key")
-        about = "it may run `store status` and `quota list`"
+        about = 'it may run `store status` and `quota list`, by the rule operator = "read"'
         add("--monitor", action="store_true", help=about)
-        add("--ttl", type=seconds, metavar="SECONDS", help="it expires after this time")
-        add("--admin", action="store_true", help="it may do everything")
+        about = "it expires this long after the command"
+        about += " (default: it keeps its expiry)" if name == "set" else ""
+        add("--ttl", type=seconds, metavar="SECONDS", help=about)
+        about = (
+            "it may do everything, including `token`, `quota set`, `quota drop`, `store backup`, "
+            "and `kv holders` without a name"
+        )
+        add("--admin", action="store_true", help=about)
         about = "confirm that the store's first token shuts out the clients that have none"
         add("--first", action="store_true", help=about)
     add_toolkit(parser)
