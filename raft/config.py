@@ -82,7 +82,8 @@ class Config:
         priority_transfer: Whether a leader transfers leadership to the available voter with the
             highest priority, if that priority is above the leader's. The transfer starts only after
             that voter has kept up with the leader's log for three election timeouts. This waiting
-            period doubles after each transfer attempt, up to 96 election timeouts.
+            period doubles after each transfer attempt, up to 96 election timeouts. Such a transfer
+            can undo a call of `Raft.transfer`.
         reuse_ids: Whether the ID of a removed server may be added again. Use the same value on all
             servers. Reusing an ID is safe only if the server rejoins with all of its persisted
             state, which you must ensure yourself. A removed witness can rejoin only as a witness.

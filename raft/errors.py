@@ -55,6 +55,15 @@ _ADVICE = {
 class ProposalDropped(RaftError):
     """A proposal or membership change was not appended to the log, and will never take effect.
 
+    The remedy depends on `reason`:
+
+    - `NO_LEADER`: wait for `LeaderChanged`.
+    - `TRANSFERRING`: wait for `TransferFinished`.
+    - `BACKLOG_FULL`, `DISK_BEHIND`: wait for `BacklogDrained`.
+    - `TOO_MANY`: wait until requests have finished, or the application has caught up.
+    - `TOO_LARGE`: split the command, or raise `Config.payload_size_max`.
+    - `FORWARDING_OFF`: set `Config(forwarding=True)` on every server.
+
     Attributes:
         reason: Why the proposal was dropped.
         leader: The leader's ID, or the transfer target's ID if `reason` is `Drop.TRANSFERRING`.
@@ -72,7 +81,7 @@ class ProposalDropped(RaftError):
 class NotLeader(ProposalDropped):
     """This server is not the leader; send the request to the leader instead.
 
-    The attribute `leader` is the leader's ID, or None if no leader is known.
+    The attribute `leader` is the leader's ID. If it is None, wait for `LeaderChanged`.
     """
 
     def __init__(self, leader: str | None = None) -> None:
@@ -99,6 +108,8 @@ class ChangePending(RaftError):
 class ConfigurationMismatch(RaftError):
     """The current configuration is not the one that the caller expected.
 
+    Read `Raft.configuration` and `Raft.configuration_index` again before you retry.
+
     Attributes:
         expected: The `expected_index` that the caller passed to `Raft.change`.
         actual: The log index of the entry that contains the current configuration.
@@ -114,6 +125,8 @@ class ConfigurationMismatch(RaftError):
 
 class ReadRefused(RaftError):
     """A read was rejected before it started.
+
+    Retry when fewer reads are pending. A read with `lease=True` needs `Config.lease_reads`.
 
     Attributes:
         leader: The leader's ID. None if the leader is unknown, or if `raft.statemachine` rejected
@@ -141,7 +154,10 @@ class CompactionRefused(RaftError):
 
 
 class AlreadyBootstrapped(RaftError):
-    """`bootstrap` was called on a server that already has log entries or a nonzero term."""
+    """`bootstrap` was called on a server that already has log entries or a nonzero term.
+
+    A program that calls `bootstrap` at each start can ignore this error after a restart.
+    """
 
 
 class CampaignRefused(RaftError):
@@ -153,4 +169,7 @@ class CampaignRefused(RaftError):
 
 
 class StoredInvalid(RaftError):
-    """The stored state is inconsistent; the message gives the reason."""
+    """The stored state is inconsistent; the message gives the reason.
+
+    Do not start the server from this state.
+    """

@@ -66,7 +66,8 @@ from raft.raft import Raft
 from raft.status import Status
 
 #: Election timeouts without a Raft response after which an unlisted server is dead. After a full
-#: cluster restart, discovery may find a server later than Raft does.
+#: cluster restart, discovery may find a server later than Raft does. `Discovery` applies the same
+#: limit to a server that is listed as alive.
 FORGOTTEN_AFTER: Final = 5
 
 #: Seconds for which a promotion waits for a silent voter that has not been declared dead.

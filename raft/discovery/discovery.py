@@ -65,8 +65,13 @@ class Discovery(NoShallowCopy):
     The leader also adds a removed server again while that server is alive, so this class turns on
     `Config.reuse_ids`.
 
+    For a restore, the first servers form no cluster until all have the same intact backup, and they
+    report what differs. While a member of another cluster is listed as alive, they restore nothing,
+    and join that cluster if it has a leader. Servers in `left` do not count.
+
     Args:
-        server: A server with `storage=`, and an ID from `server_id`.
+        server: A server with `storage=`, and an ID from `server_id`. A custom storage needs `write`
+            and the methods of `DiscoveryStorage`. Annotate a built-in one as `raft.wal.WalStorage`.
         expect: The number of servers needed to form a cluster; 0 to only join an existing one.
         backup: Returns the `Applier.backup` from which a new cluster starts, as bytes or chunks:
             for example, `Path("backup").read_bytes`. All `expect` servers need the same one. It is
@@ -118,7 +123,11 @@ class Discovery(NoShallowCopy):
 
     @property
     def problems(self) -> tuple[str, ...]:
-        """The reason of each `DiscoveryProblem` that still held at the last `update`."""
+        """The reason of each `DiscoveryProblem` that still held at the last `update`.
+
+        A lost quorum or leader appears after up to 10 election timeouts, and a dead voter or a
+        blocked join or leave after 30.
+        """
         return tuple(each.reason for each in self._reported if isinstance(each, DiscoveryProblem))
 
     @property
@@ -148,7 +157,8 @@ class Discovery(NoShallowCopy):
                 date. None and empty values are ignored, and malformed ones are reported.
             now: The current time.
             left: The last announcements of servers that have retired. The leader removes
-                each one as soon as a majority of the remaining voters responds.
+                each one as soon as a majority of the remaining voters responds. A leader that has
+                retired, and cannot be removed yet, transfers the leadership.
         """
         now = check_time(now)
         later_time(self._server.now, now)  # warns of another clock

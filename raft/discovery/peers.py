@@ -1,4 +1,13 @@
-"""What a discovery mechanism reports about a server: its announcement and its liveness."""
+"""What a discovery mechanism reports about a server: its announcement and its liveness.
+
+An announcement is one of these texts, whose first field is the format:
+
+    1 EXPECT STAGE CLUSTER BALLOT ID
+    2 BACKUP EXPECT STAGE CLUSTER BALLOT ID
+
+Format 2 is for a promise with a backup. A server ignores an announcement of an unknown format, and
+reports a `DiscoveryProblem`.
+"""
 
 from __future__ import annotations
 

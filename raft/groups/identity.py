@@ -8,6 +8,10 @@ repeat the arguments too, and begin a *second history* of the group. That has an
 A replica's number is the log index of the configuration entry that added it, or 1 for a bootstrap
 member. Numbers therefore never repeat within a generation, and any committed configuration at that
 index or later that lacks the replica proves its removal.
+
+A host stores a group's replica ID and tombstones as a msgpack array, which `Record.encode` lays
+out. Its first element is the version, 1. A later release may append fields. An unknown version
+raises `StoredInvalid`.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ _RECORD_VERSION: Final = 1
 
 @frozen
 class Replica:
-    """The parts of a replica's server ID.
+    """The parts of a replica's server ID, which has the form `HOST#gGENERATIONrNUMBER`.
 
     Attributes:
         host: The host, to which the replica's frames are sent.

@@ -85,6 +85,9 @@ class AddWitness(_WithDetails):
     A `Change` cannot make a witness an ordinary voter or a learner, because the witness's log lacks
     the commands. The same holds after its removal, even with `Config.reuse_ids`. A full member
     that replaces a witness needs an empty disk and a new ID.
+
+    A witness receives only entries that are durable on a full voter. The removal of a leader
+    commits only once another full voter has stored it.
     """
 
 
@@ -115,7 +118,10 @@ class DemoteVoter(_OfOneServer):
 
 @attrs.frozen
 class UpdateMember(_WithDetails):
-    """Set the `address` or the `metadata` of a member; its voting status does not change."""
+    """Set the `address` or the `metadata` of a member; its voting status does not change.
+
+    An address has at most 1 KiB, and the metadata at most 4 KiB.
+    """
 
 
 @attrs.frozen

@@ -15,6 +15,10 @@ witnesses, so a payload is committed only after a voter that is not a witness ha
 payload. A witness can be added and removed. Because a witness lacks the payloads, a `Change` cannot
 make the witness an ordinary voter or a learner.
 
+A configuration is stored as a msgpack array, which `Configuration.encode` lays out. Its first
+element is the version, 1 or 2; see `ENCODING_VERSION`. An unknown version raises `ValueError`, or
+`DecodeError` in a message.
+
 Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 """
 

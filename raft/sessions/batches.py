@@ -6,7 +6,7 @@ No part of an invalid batch is executed, and an invalid reply counts as lost.
 
 No msgpack value begins with `0xC1`, so a server that does not know batches takes one for a single
 malformed request. Only `RaftDriver` accepts batches, so a client falls back to single requests at a
-server with another driver.
+server with another driver. A batch has no version.
 """
 
 from __future__ import annotations

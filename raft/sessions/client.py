@@ -19,6 +19,8 @@ from raft.sessions.requests import OUTSTANDING_MAX, encode_command, encode_run
 class SessionFull(RaftError):
     """The session cannot accept a new command until its oldest command has received a response.
 
+    Wait for the result of `oldest`, and call `ClientSession.answered`.
+
     Attributes:
         oldest: Serial number of the oldest command in flight.
     """

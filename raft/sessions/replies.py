@@ -8,6 +8,8 @@ With status 1 or 4, a sixth element may list `[cluster ID, origin]` for the clus
 predecessors. With status 2, a seventh may be a retry-after, as an integer from 1 to 60,000
 milliseconds; the sixth is then an empty array. Clients ignore further elements.
 
+The first element is the version. A client retries after a reply whose version it does not know.
+
 A slow server's redirect has status 2, and its reason begins with the fixed text
 `this server is much slower than the others`.
 

@@ -16,6 +16,8 @@ Any change to the encoding needs a new format version, because a request in the 
 same to every replica. A replica treats a request with an unknown version as malformed, so clients
 may use a new version only once all replicas support that version.
 
+The result of a malformed request is `RequestMalformed`.
+
 Source: Raft dissertation 6.3.
 """
 

@@ -6,8 +6,8 @@ A table is stored as a msgpack array. The array holds the format version, the ta
 (`sessions_max`, `outstanding_max` and `retained_bytes_max`), and the sessions' fields.
 `raft.packing` packs the sessions' fields into columns. A later release may append elements
 to the array, provided that earlier releases can ignore those elements. Any other format change
-needs a new format version. Earlier releases reject a table with a new version, and the error names
-that version.
+needs a new format version. The version is 1. Earlier releases reject a table with a new version,
+and the `ValueError` names that version.
 """
 
 from __future__ import annotations

@@ -114,7 +114,11 @@ class SupportsVersions(Protocol):
 
 
 class SupportsUpgrade(Protocol):
-    """An application that migrates its state when a version is activated."""
+    """An application that migrates its state when a version is activated.
+
+    A new cluster also calls `upgrade` for each version above 1, up to the one that it activates.
+    The same holds for the `from_version` of an `Extended`.
+    """
 
     supported_versions: tuple[int, int]
 
@@ -127,6 +131,13 @@ class SupportsTime(Protocol):
 
     `apply` must have a parameter `now`. `restore` and `restore_chunks` may have one, which receives
     the time at the snapshot.
+
+    The server raises `TypeError` for an application without `time_from_version` that has
+    `next_deadline` and `expire`, or an optional `now` in `apply`. A server whose
+    `time_from_version` contradicts the log halts.
+
+    A restored backup continues from its time. A cluster whose `initial_state` is a snapshot starts
+    at 0.
 
     Attributes:
         time_from_version: The version whose activation starts the time at 0; until then, `now` is

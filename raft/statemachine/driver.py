@@ -27,8 +27,21 @@ def pump(
     and leaves the work to the outer call.
 
     Exceptions from your code propagate. Call `pump` again: it either continues, and returns the
-    outcomes that it has kept, or raises `ServerFailed`. If `handle` raised for a task that is not
-    finished, it receives the task again. A `Query` fails at the second exception.
+    outcomes that it has kept, or raises `ServerFailed`. That depends on the exception's source:
+
+    - The storage, the application of an `InlineStateMachine`, or an `Apply` or `Restore` task that
+      `handle` runs: every later call raises `ServerFailed`.
+    - A `TakeSnapshot` task that `handle` runs: the next call repeats the task, and raises
+      `ServerFailed` if it fails again.
+    - Any other code in `handle`: the next call continues. It repeats an unfinished task before any
+      other output, and the task still takes effect once. It does not repeat an event. At the second
+      exception for one `Query`, that query fails with `FailureCode.QUERY_RAISED`.
+    - `send`: the next call continues, and the message counts as lost in the network.
+
+    `KeyboardInterrupt` and `SystemExit` can interrupt `pump` anywhere, so the next call raises
+    `ServerFailed`. For a graceful stop, set a flag in a signal handler.
+
+    An exception from the application's `query` fails only that request.
 
     Args:
         server: The server.

@@ -45,7 +45,9 @@ class Settings:
         snapshot_entries: Take a snapshot once this many entries have been applied since the last
             snapshot, provided that they are as large as that snapshot, or were slow to apply. The
             condition keeps the cost of snapshots proportional to the cost of the writes. If
-            `apply` is slow, lower this setting to shorten the restart after a crash.
+            `apply` is slow, lower this setting to shorten the restart after a crash. A large state
+            limits the gain: the server may accept a second of replay for each MiB of the snapshot.
+            An application with checkpoints replays nothing, so only the sizes count for it.
         snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
             last snapshot, regardless of the number of entries. This setting limits the growth of
             the log in memory.

@@ -70,7 +70,8 @@ def _submit(cluster: Cluster, name: str, rng: Random) -> object:
 class Chaos:
     """One simulation run with random faults and client requests.
 
-    The run is a sequence of random steps, such as a proposal, a crash or a partition.
+    The run is a sequence of random steps, such as a proposal, a crash, a partition, a membership
+    change or a slow disk. The run also bounds the time and the traffic of the recovery.
 
     Attributes:
         seed: The seed that determines the whole run.

@@ -76,6 +76,14 @@ class Cluster(Network):
     commands run between the chunks of concurrent snapshots. Some scenarios then start at an earlier
     supported version, or skip to a distant deadline.
 
+    For an application with checkpoints, pass `make=lambda birth: App(directory / birth.name)`, with
+    a new directory for each run. A crash calls the application's `close()`, if it has one, which
+    must not commit.
+
+    If `make` returns an `InlineStateMachine` of your own, give it `storage=birth.storage`. If it
+    returns a class that wraps a server, that class must pass on all the server's outputs. An
+    `Applier` among its attributes is compared.
+
     Attributes:
         now: Virtual seconds since the start.
         machines: The running state machines by name, including paused ones.

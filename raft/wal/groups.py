@@ -8,6 +8,11 @@ A deletion with a tombstone counts as a base, and is kept for ever.
 
 Besides groups, the log holds the host's disk ID and its suspended replicas, under reserved names.
 
+A record is the msgpack array `[1, kind, group, body, snapshot data, ...]`, whose first element is
+the version, and whose body is that of `raft.wal.records`. It may end with the group's record of
+`raft.groups.identity`. A later release may append fields. An unknown version raises
+`StoredInvalid`.
+
 Let `live` be the total size of all groups' current states. The constructor argument `slack_bytes`
 allows the log extra space. When the records that are not obsolete exceed `2 * live + slack_bytes /
 2` bytes, each write also appends new bases for the few groups whose bases are oldest. To let the

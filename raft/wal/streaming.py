@@ -225,6 +225,10 @@ class StreamingStorage:
     Pass this object's `stored` attribute to the `Raft` constructor, so that the server uses these
     snapshot files.
 
+    Once a log refers to a snapshot file, always open it through this class. The disk needs room for
+    two snapshots. A larger `raft.statemachine.Settings.snapshot_bytes` gives fewer snapshots, and a
+    larger log in memory.
+
     Args:
         log: An object with the methods `load` and `write`, such as a `WalStorage`. `log` stores
             everything except the snapshot files.

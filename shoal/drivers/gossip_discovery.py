@@ -159,6 +159,10 @@ class GossipDiscovery:
         Leaving the block does not leave the pool, so the server stays a voter. After `retire`, it
         waits up to 5 seconds for the leave to be gossiped.
 
+        An empty server with `expect=1` that starts inside the block first asks its seeds, and joins
+        the cluster that they know. A seed that does not answer delays it by up to 10 seconds, and
+        `RaftDriver.why_not_ready` says so.
+
         Raises:
             OSError: The address can't be bound.
             ValueError: The server has no `expect`.

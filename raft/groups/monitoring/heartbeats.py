@@ -23,6 +23,8 @@ empty frame, so a host without a monitor ignores it.
 The first eight elements must have their shortest encoding. Host `a`, with the run ID 7, sends:
 
     9b 01 c4 00 c4 00 c4 00 c4 00 c4 00 c4 00 a9 68 65 61 72 74 62 65 61 74 a1 61 07 c2
+
+A frame of an unknown version is dropped, and reported with `FrameRejected`.
 """
 
 from __future__ import annotations

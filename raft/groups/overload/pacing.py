@@ -3,6 +3,7 @@
 After a restart, every group holds an election. When a peer returns, every quiescent leader wakes to
 update it. A group sends heartbeats until that work is done, so groups that all begin at once can
 saturate a host, time out, and begin again without end. They therefore take turns.
+Votes, leadership transfers and a new group's first election do not wait.
 
 Beside each rule is a load that needs it.
 

@@ -6,6 +6,7 @@
 The header is the msgpack array `[format, version, index, cluster ID, members, size of commands,
 time, lineage]`. The last four fields are optional, and a later release may add more. The commands
 are a msgpack array. They need format 2, and the time needs format 3, so that no reader skips them.
+Any other backup has format 1. An unknown format raises `ValueError`.
 """
 
 from __future__ import annotations

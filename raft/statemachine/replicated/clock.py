@@ -1,6 +1,6 @@
 """The cluster's time, which every replica derives from the timestamps in the log.
 
-A leader prefixes each command that it appends with a timestamp:
+A leader prefixes each command that it appends with a timestamp of 17 bytes:
 
     `STAMP`, its term (8 bytes), the seconds since it began to stamp in that term (a double)
 

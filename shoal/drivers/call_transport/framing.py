@@ -12,6 +12,8 @@ with 0xC1 is one bare message.
 A body may have no records. After an overdue call, up to 16 such bodies find the pool's dead
 connections.
 
+A body of an unknown version is dropped, with a warning.
+
 A split message consists of two edges, its head and its tail, and the blocks between them, whose
 digest identifies it. The blocks are numbered from 0, and have 512 bytes; the last may be shorter.
 With server IDs of up to 50 bytes, a retransmitted message differs only in its edges, which hold the

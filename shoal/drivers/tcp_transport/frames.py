@@ -17,6 +17,8 @@ connection. Frames follow. Sizes are in bytes, integers are big-endian, and the 
 
 Any other frame closes the connection. To show a mismatch, a side without TLS responds to TLS with
 `shoal-raft`, and a side with TLS responds to plaintext with an alert.
+
+After a greeting of an unknown version, both sides log a warning.
 """
 
 from __future__ import annotations
