@@ -57,7 +57,7 @@ def guides_driver():
         reply = code["refusal"](request, NotLeader(), leader, now)
         return decode_reply(request, reply).retry_after
 
-    (block,) = [each for each in blocks("reference/raft.md", "python") if "retry_after" in each]
+    (block,) = [it for it in blocks("reference/raft-core.md", "python") if "retry_after" in it]
     exec(block, code := {})
     return delay
 

@@ -28,7 +28,8 @@ def guide(monkeypatch):
     monkeypatch.setitem(sys.modules, "total", total := ModuleType("total"))
     exec(TOTAL, vars(total))
     names = {"__name__": "guide"}
-    exec("\n".join([SIMULATION, *blocks("reference/groups.md", "python")]), names)
+    (host,) = (it for it in blocks("reference/raft-core.md", "python") if "open_groups" in it)
+    exec("\n".join([SIMULATION, *blocks("reference/groups.md", "python"), host]), names)
     return SimpleNamespace(**names)
 
 
