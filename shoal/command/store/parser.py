@@ -18,8 +18,9 @@ _SCHEMES = "https://, http:// or shoal://"
 def status(parser: Parser, arguments: Sequence[str]) -> int:
     """Run `shoal store status`."""
     parser.description = (
-        "List each server with its role, its progress and its problems. The exit code is 1 "
-        "without a quorum, or if the servers belong to different clusters."
+        "List each server with its role, its progress and its problems. With https://, the exit "
+        "code is 1 if no server is ready, or if one denies access; with shoal://, it is 1 without "
+        "a quorum. It is also 1 if the servers belong to different clusters."
     )
     about = (
         "print JSON instead of a table. With https://, each address has the fields of its "
