@@ -83,14 +83,21 @@ class Servers(ExitStack):
         print(f"{len(self.reports('row'))} commands and {len(values)} holds were acknowledged")
 
 
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    """The last release. One import compiles it, which each first server would otherwise do."""
+    folder = unpack(tmp_path_factory.mktemp("release"))
+    command = [sys.executable, "-P", "-c", f"import runpy; runpy.run_path({str(SERVER)!r})"]
+    subprocess.run(command, env=os.environ | {"PYTHONPATH": str(folder)}, check=True)
+    return folder
+
+
 @pytest.mark.parametrize(
     ("mode", "forming"), [("plaintext", "initial"), ("keyring", "discovery"), ("tls", "initial")]
 )
 def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(
-    tmp_path, mode, forming
+    tmp_path, old, mode, forming
 ):
-    old = unpack(tmp_path / "release")
-
     with Servers(tmp_path, mode, forming) as servers:
         for name in NAMES:
             servers.start(name, old)
@@ -107,9 +114,7 @@ def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(
 
 @pytest.mark.parametrize("forming", ["initial", "discovery"])
 @pytest.mark.parametrize("upgraded", ["a", "ab"])
-def test_servers_of_both_releases_form_one_cluster(tmp_path, upgraded, forming):
-    old = unpack(tmp_path / "release")
-
+def test_servers_of_both_releases_form_one_cluster(tmp_path, old, upgraded, forming):
     with Servers(tmp_path, "keyring", forming) as servers:
         for name in NAMES:
             servers.start(name, ROOT if name in upgraded else old)
