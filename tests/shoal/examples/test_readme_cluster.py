@@ -26,11 +26,14 @@ def test_the_count_continues_when_the_leader_is_killed_and_restarted(tmp_path, m
     def counts():
         return [count for process in started for count, _ in lines(process)]
 
-    def wait_for_a_new_count(process):
+    def wait_for_a_new_count(process, dead=None):
         before = max(counts(), default=0)
-        return process.until(lambda: [it for it in lines(process) if it[0] > before + 2])[-1]
+        return process.until(
+            lambda: [it for it in lines(process) if it[0] > before + 2 and it[1] != dead]
+        )[-1]
 
     (program,) = (each for each in blocks("../README.md", "python") if "TcpTransport" in each)
+    program = program.replace("sleep(1)", "sleep(0.1)")
     (tmp_path / "cluster.py").write_text(re.sub(r"700\d", lambda _: str(free_port()), program))
     monkeypatch.setitem(ENVIRONMENT, "KEY", "5e" * 32)
     started = []
@@ -40,7 +43,7 @@ def test_the_count_continues_when_the_leader_is_killed_and_restarted(tmp_path, m
 
         servers.pop(leader).kill()
         for survivor in servers.values():
-            assert wait_for_a_new_count(survivor)[1] != leader
+            wait_for_a_new_count(survivor, dead=leader)
         wait_for_a_new_count(start(leader))
 
         for process in started:  # Only the logs on disk remember the count now.
