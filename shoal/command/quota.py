@@ -22,7 +22,7 @@ _DETAILS = {
     "set": "An omitted limit is removed, and a limit is at least 1. The command prints the use, "
     "and warns if the quota is already full.",
     "list": "This needs a majority, and one server in the URL that is newer than Shoal 4.0.0.",
-    "drop": "The exit code is 1 if `list` does not show it.",
+    "drop": "The exit code is 1 if the servers' list lacks it.",
 }
 
 

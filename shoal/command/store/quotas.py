@@ -57,10 +57,14 @@ async def _set(servers: Servers, store: Client, command: SetQuota) -> int:
 
 
 async def _drop(servers: Servers, store: Client, prefix: str) -> int:
+    found = None
     with suppress(_MayNotList):  # The next refusal names the permission that is needed.
-        if (found := await _quotas(servers)) is not None and prefix not in found:
-            raise Refused(f"there is no quota on {prefix!r}")
+        found = await _quotas(servers)
+    if found is not None and prefix not in found:
+        raise Refused(f"there is no quota on {prefix!r}")
     await _execute(store, DropQuota(prefix))
+    if found is None:
+        print(f"warning: the servers cannot tell whether {prefix!r} had a quota", file=sys.stderr)
     return 0
 
 

@@ -108,7 +108,7 @@ def test_servers_that_cannot_list_still_take_changes(command, server, monkeypatc
     assert command("quota", "set", "a/", "--bytes", "1") == ""
     with pytest.raises(shoal.QuotaExceeded):
         server.store.put("a/x", b"")
-    command("quota", "drop", "a/")
+    assert "cannot tell whether 'a/' had a quota" in command("quota", "drop", "a/")
     server.store.put("a/x", b"")
 
 
