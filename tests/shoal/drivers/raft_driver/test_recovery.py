@@ -1,4 +1,4 @@
-"""The steps of `docs/operations/rare-recoveries.md`, on a `RaftDriver` in virtual time."""
+"""The steps of the recovery guide and its rare cases, on a `RaftDriver` in virtual time."""
 
 import asyncio
 from contextlib import suppress
