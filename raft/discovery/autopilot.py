@@ -12,7 +12,7 @@ loses its disk keeps its name, but gets a new server ID.
   the meantime, the learner replaces the voter, and the number of voters does not grow.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner. The server is promoted again once it has the whole log.
-- A server that an operator has removed leaves the configuration, and is not added again.
+- A server for which `is_removed` is true leaves the configuration, and is not added again.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
 

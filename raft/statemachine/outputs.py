@@ -133,44 +133,50 @@ class FailureCode(StrEnum):
     """Why a request failed. The values are stable, but a later release may add members.
 
     Only `RequestFailed.indeterminate` tells whether the request may have taken effect.
+
+    Attributes:
+        TIMEOUT: The request's deadline passed, usually because no quorum is reachable.
+        LEADERSHIP_LOST: Another leader took over before this leader committed the request.
+        SESSION_EXPIRED: The command's session expired, or refused it, before its result was known.
+        REMOVED: This server was removed from the cluster.
+        WITNESS: This server is a witness, which has no application state.
+        HALTED: This server cannot apply the log; see `Halted`.
+        DIVERGED: This server's state differs from the majority's; see `DigestMismatch`.
+        STOPPED: This server was stopped with `abandon`, or this host's replica is not running.
+        QUERY_RAISED: The application's `query` raised an exception.
+        SNAPSHOT_SKIPPED: The application did not take the requested snapshot.
+        CHANGE_REFUSED: A membership change, or the creation or drop of a group, was refused or
+            rolled back.
+        GROUP_DROPPED: This generation of the group was dropped, or is being replaced.
+        NOT_LEADER: Only the leader accepts the request. A driver reports `NotLeader` with this
+            code.
+        TOO_LARGE: The command exceeds `Config.payload_size_max`; a driver's code for
+            `Drop.TOO_LARGE`.
+        BUSY: The server is overloaded, and the request had no effect. Retry after a pause.
+        CANCELLED: The request was dropped by `ReplicatedStateMachine.cancel`.
+        VERSION_INACTIVE: A driver did not send a request for an extension, whose `from_version` is
+            not yet active.
+        UNKNOWN: The default of `RequestFailed.code`, which no server emits.
     """
 
     TIMEOUT = "timeout"
-    """The request's deadline passed, usually because no quorum is reachable."""
     LEADERSHIP_LOST = "leadership_lost"
-    """Another leader took over before this leader committed the request."""
     SESSION_EXPIRED = "session_expired"
-    """The command's session expired, or refused it, before its result was known."""
     REMOVED = "removed"
-    """This server was removed from the cluster."""
     WITNESS = "witness"
-    """This server is a witness, which has no application state."""
     HALTED = "halted"
-    """This server cannot apply the log; see `Halted`."""
     DIVERGED = "diverged"
-    """This server's state differs from the majority's; see `DigestMismatch`."""
     STOPPED = "stopped"
-    """This server was stopped with `abandon`, or this host's replica is not running."""
     QUERY_RAISED = "query_raised"
-    """The application's `query` raised an exception."""
     SNAPSHOT_SKIPPED = "snapshot_skipped"
-    """The application did not take the requested snapshot."""
     CHANGE_REFUSED = "change_refused"
-    """A membership change, or the creation or drop of a group, was refused or rolled back."""
     GROUP_DROPPED = "group_dropped"
-    """This generation of the group was dropped, or is being replaced."""
     NOT_LEADER = "not_leader"
-    """Only the leader accepts the request. A driver reports `NotLeader` with this code."""
     TOO_LARGE = "too_large"
-    """The command exceeds `Config.payload_size_max`; a driver's code for `Drop.TOO_LARGE`."""
     BUSY = "busy"
-    """The server is overloaded, and the request had no effect. Retry after a pause."""
     CANCELLED = "cancelled"
-    """The request was dropped by `ReplicatedStateMachine.cancel`."""
     VERSION_INACTIVE = "version_inactive"
-    """A driver did not send a request for an extension, whose `from_version` is not yet active."""
     UNKNOWN = "unknown"
-    """The default of `RequestFailed.code`, which no server emits."""
 
 
 @frozen
