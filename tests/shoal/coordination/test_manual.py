@@ -10,6 +10,7 @@ import time
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from textwrap import indent
 
 import pytest
 
@@ -40,13 +41,13 @@ def test_each_example_prints_its_output(capsys):
     test()
 
 
-def test_the_surrounding_program_runs(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    source = re.findall(rf"```python\n{BLOCK}", PAGE)[0]
+def test_the_surrounding_program_runs_an_example(shoal_server, capsys):
+    program, example = blocks("how-to/recipes.md", "python")[:2]
+    program = program.replace('"http://127.0.0.1:7103"', "server.url, tls=server.tls")
 
-    exec(source, {})
+    exec(program.replace("        ...\n", indent(example, " " * 8)), {"server": shoal_server})
 
-    assert (tmp_path / "data").is_dir()
+    assert capsys.readouterr().out == blocks("how-to/recipes.md", "text")[0]
 
 
 def test_the_references_table_refuses_a_late_write(tmp_path, monkeypatch, capsys):
