@@ -25,6 +25,14 @@ def test_each_command_declares_the_result_that_it_documents():
 
 
 @pytest.mark.slow
+def test_mypy_rejects_wrong_arguments_and_narrows_outputs():
+    pytest.importorskip("mypy")
+    calls = [TYPED_RESULTS.parent / name for name in ("typed_calls.py", "serf/typed_calls.py")]
+    # Without further options, mypy reuses the cache from its check of the source.
+    subprocess.run([sys.executable, "-m", "mypy", *calls, TYPED_RESULTS], cwd=ROOT, check=True)
+
+
+@pytest.mark.slow
 @pytest.mark.real_time
 def test_pyright_accepts_the_results_and_the_examples_of_the_readme(tmp_path):
     pytest.importorskip("pyright")

@@ -3,7 +3,6 @@
 import subprocess
 import sys
 from math import inf
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -96,12 +95,3 @@ def test_wrong_snapshot_arguments_are_refused(tmp_path):
         agent("a", snapshot="file")
     with pytest.raises(ValueError, match="not both"):
         agent("a", snapshot=SerfSnapshot(tmp_path / "serf"), recovered=Recovered())
-
-
-@pytest.mark.slow
-def test_mypy_rejects_wrong_arguments_and_narrows_outputs():
-    pytest.importorskip("mypy")
-    calls = Path(__file__).with_name("typed_calls.py")
-    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", calls]
-    others = [calls.parents[1] / name for name in (calls.name, "typed_results.py")]
-    subprocess.run([*command, *others], cwd=calls.parents[3], check=True)

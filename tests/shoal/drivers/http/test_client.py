@@ -266,7 +266,10 @@ async def test_a_proxys_limit_is_named():
     async def handle(_):
         return web.Response(status=413, text="too much for the proxy")
 
-    async with other_server(handle) as url, HttpClient([url], plaintext=True) as client:
+    async with (
+        other_server(handle) as url,
+        HttpClient([url], plaintext=True, request_timeout=2) as client,
+    ):
         assert "too much for the proxy" in str(await failure(client.submit(COUNT)))
 
 
