@@ -20,11 +20,11 @@ empty frame, so a host without a monitor ignores it.
     10      integer  the sender's run ID: 63 random bits, drawn at each start
     11      boolean  whether the heartbeat is a response
 
+A frame of an unknown version is dropped, and reported with `FrameRejected`.
+
 The first eight elements must have their shortest encoding. Host `a`, with the run ID 7, sends:
 
     9b 01 c4 00 c4 00 c4 00 c4 00 c4 00 c4 00 a9 68 65 61 72 74 62 65 61 74 a1 61 07 c2
-
-A frame of an unknown version is dropped, and reported with `FrameRejected`.
 """
 
 from __future__ import annotations
