@@ -140,7 +140,8 @@ def test_a_signal_passes_no_hold_on(program, loop, number):
         for udp in sockets:
             udp.bind(("127.0.0.1", 0))
         ports, descriptor = [udp.getsockname()[1] for udp in sockets], sockets[2].fileno()
-        code = f"from {__name__} import *; main({program}, {loop!r}, {descriptor}, *{ports})"
+        code = f"from {__name__} import *; print('imported', flush=True);"
+        code += f"main({program}, {loop!r}, {descriptor}, *{ports})"
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
         command = [sys.executable, "-c", code]
         holder = stack.enter_context(
@@ -149,6 +150,8 @@ def test_a_signal_passes_no_hold_on(program, loop, number):
         stack.callback(holder.kill)
         for name, udp in zip("ab", sockets, strict=False):
             store = stack.enter_context(shoal.sync.DriverCoordinator(serve(name, udp, ports)))
+        # The first election needs all three, and the imports can outlast a request's timeout.
+        assert holder.stdout.readline() == "imported\n", holder.stderr.read()
         store.queue("jobs").put(b"")
         assert holder.stdout.readline() == "holding\n", holder.stderr.read()
 
